@@ -39,6 +39,9 @@ pub(super) fn update(
     node.spec.on_return = patch.on_return.unwrap_or(node.spec.on_return);
     node.spec.isolation = patch.isolation.unwrap_or(node.spec.isolation);
     node.spec.on_shutdown = patch.on_shutdown.unwrap_or(node.spec.on_shutdown);
+    if !old.spec.maintenance && node.spec.on_return != OnReturn::Manual {
+        super::ready::refuse_absent(world, name, context.now)?;
+    }
     let draft = Draft::new(world, format!("modify node/{name}"), context);
     Ok(put_changed(draft, old, node).finish_replying(Collection::Nodes, name))
 }

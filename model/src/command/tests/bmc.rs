@@ -5,7 +5,7 @@ use crate::bmc::{Bmc, BmcAdapter, PowerOrder, Sealed};
 use crate::command::bmc_wiring;
 use crate::command::{Command, PowerReport, may_order_power};
 use crate::feature::OURS;
-use crate::fence::{self, Distrust, ProofKind, may_power_on};
+use crate::fence::{self, Distrust, OnReturn, ProofKind, may_power_on};
 use crate::name::Name;
 use crate::node::{NodeFacts, NodeRole, Reachability};
 use crate::rejection::Rejection;
@@ -474,6 +474,31 @@ fn a_host_that_is_still_booting_stays_in_maintenance() {
     cluster.ok(ready("hv3"));
     cluster.ok(Command::SetReachability { node: name("hv2"), reachability: Reachability::Reachable });
     cluster.ok(ready("hv2"));
+}
+
+#[test]
+fn a_silent_host_that_waits_for_a_person_keeps_waiting() {
+    let mut cluster = upgraded();
+    let node = name("hv2");
+    set(&mut cluster, "hv2", bmc("10.0.0.22", HV2)).expect("its own");
+    let update = |on_return| Command::UpdateNode {
+        name: name("hv2"),
+        schedulable: None,
+        on_return: Some(on_return),
+        isolation: None,
+        on_shutdown: None,
+        expected_revision: 0,
+    };
+    let reachable = Command::SetReachability { node: node.clone(), reachability: Reachability::Reachable };
+    cluster.ok(update(OnReturn::Manual));
+    cluster.unreachable("hv2");
+    cluster.ok(Command::FenceNode { name: node.clone(), confirmed_off: true, force: false });
+    cluster.ok(reachable.clone());
+    cluster.ok(Command::FenceReturned { node });
+    cluster.unreachable("hv2");
+    assert_eq!(cluster.rule(update(OnReturn::Automatic)), "node-reachable");
+    cluster.ok(reachable);
+    cluster.ok(update(OnReturn::Automatic));
 }
 
 #[test]
