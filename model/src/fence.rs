@@ -13,8 +13,8 @@
 mod blocker;
 mod distrust;
 
-pub use blocker::{Blocker, blocker};
-pub(crate) use blocker::{blocker_of_cutting_off, is_going_down};
+pub(crate) use blocker::blocker_of_cutting_off;
+pub use blocker::{Blocker, blocker, is_going_down};
 pub(crate) use distrust::contradiction;
 pub use distrust::{BMC_CONTRADICTED, Distrust, distrust, has_verified_bmc};
 

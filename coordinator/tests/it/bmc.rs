@@ -334,6 +334,42 @@ async fn a_cycle_ends_once_although_caller_leader_and_bmc_fail() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn another_leader_powers_the_leaders_host_off() {
+    let (api, rack) = upgraded().await;
+    set(&api, "hv1", "b1").await;
+    let leader = async || api.cluster.leader().await.1.leader();
+    assert_eq!(leader().await, Some(name("hv1")));
+    let action = v1::PowerAction::Off.into();
+    let request = v1::SetNodePowerRequest { name: "hv1".into(), action, no_wait: true, ..Default::default() };
+    nodes(&api).await.set_node_power(admin(request)).await.expect("accepted");
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(rack.orders(), ["off b1:623"]);
+    assert_ne!(leader().await, Some(name("hv1")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cycle_waits_for_a_voter_that_is_out_of_step_and_names_it() {
+    let (api, rack) = upgraded().await;
+    set(&api, "hv2", "b2").await;
+    let hv3 = world(&api).await.nodes[&name("hv3")].status.member_id;
+    let store = api.cluster.cut(hv3);
+    sleep(Duration::from_secs(10)).await;
+    let action = v1::PowerAction::Cycle.into();
+    let request = v1::SetNodePowerRequest { name: "hv2".into(), action, ..Default::default() };
+    let refusal =
+        nodes(&api).await.set_node_power(admin(request)).await.expect_err("no quorum would be left");
+    assert!(refusal.message().contains("out of step with the leader: hv3"), "{refusal}");
+    assert_eq!(rack.orders(), [] as [String; 0]);
+
+    let rejoin = async {
+        sleep(Duration::from_secs(5)).await;
+        api.cluster.join(hv3, store);
+    };
+    tokio::join!(cycle(&api, "hv2"), rejoin);
+    assert_eq!(rack.orders(), ["off b2:623", "on b2:623"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cycle_that_the_node_does_not_feel_proves_nothing() {
     let (api, rack) = upgraded().await;
     set(&api, "hv3", "b3").await;

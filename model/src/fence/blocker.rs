@@ -50,7 +50,7 @@ pub(crate) fn blocker_of_cutting_off(world: &World, node: &Node) -> Option<Block
 }
 
 /// Whether the node still answers, but its host is being shut down, fenced, powered off or rebooted.
-pub(crate) fn is_going_down(world: &World, node: &Node) -> bool {
+pub fn is_going_down(world: &World, node: &Node) -> bool {
     let status = &node.status;
     let upgrade = world.last_upgrade().filter(|upgrade| upgrade.phase == UpgradePhase::Running);
     let turn = upgrade.and_then(|upgrade| upgrade.nodes.get(&node.meta.name));

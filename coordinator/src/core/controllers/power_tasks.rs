@@ -11,8 +11,10 @@ use async_trait::async_trait;
 use pvc_model::bmc::{PowerChange, PowerOrder};
 use pvc_model::change::Collection;
 use pvc_model::command::{PowerReport, may_order_power};
-use pvc_model::fence::{BMC_CONTRADICTED, FencePhase, ProofKind, is_worked_on};
+use pvc_model::fence::{BMC_CONTRADICTED, FencePhase, ProofKind, is_going_down, is_worked_on};
+use pvc_model::primary::votes;
 use pvc_model::task::Subject;
+use pvc_model::written::listed;
 use pvc_model::{Command, Name, Rejection, Timestamp, World};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -122,6 +124,9 @@ impl Stage {
 
     async fn carry_out(&mut self) -> Result<(), Rejection> {
         let cuts_power = self.change.cuts_power(self.index);
+        if cuts_power {
+            self.hand_over().await?;
+        }
         if cuts_power && self.is_inherited {
             wait_until(REPORT_TIMEOUT, || self.is_done_by_fence()).await;
         }
@@ -148,6 +153,27 @@ impl Stage {
         Ok(())
     }
 
+    /// Leaves the order for this leader's own host to another voter. Only that one can see whether the rest would follow it.
+    async fn hand_over(&self) -> Result<(), Rejection> {
+        while let Some(successor) = self.successor() {
+            self.may_order(&self.leader.world())?;
+            if let Err(error) = self.leader.store().transfer_leadership(successor).await {
+                self.delay(format!("its leadership could not be handed over: {error}")).await;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// None: the node does not lead, or all voters lose their power.
+    fn successor(&self) -> Option<u64> {
+        self.leader.leader().filter(|leader| *leader == self.node)?;
+        let world = self.leader.world_for_power_cut(&self.node);
+        let mut voters = world.nodes.values().filter(|node| votes(node) && node.is_reachable());
+        let successor = voters.find(|node| !node.is_denied_lease() && !is_going_down(&world, node))?;
+        Some(successor.status.member_id)
+    }
+
     /// Returns the BMC that has read the power as `to`.
     async fn switch(&self, to: PowerState) -> Result<(BmcAccess, Switched), Rejection> {
         let mut first_failure = None;
@@ -168,6 +194,7 @@ impl Stage {
             let result = self.leader.power().switch(&access, to, &permit).await;
             let timeout =
                 if may_have_ordered.load(Ordering::Relaxed) { ORDERED_RETRY_TIMEOUT } else { RETRY_TIMEOUT };
+            let mut is_early = || first_failure.get_or_insert_with(Instant::now).elapsed() < timeout;
             match result {
                 Ok(switched) => return Ok((access, switched)),
                 Err(_) if self.is_done_by_fence() => return Ok((access, Switched::Otherwise)),
@@ -176,24 +203,30 @@ impl Stage {
                     return Err(self.failure("order-current", detail.to_owned()));
                 }
                 Err(PowerError::Withdrawn) => {}
-                Err(error)
-                    if error.may_pass()
-                        && first_failure.get_or_insert_with(Instant::now).elapsed() < timeout =>
-                {
-                    self.report(PowerReport::Delayed { task: self.task.clone(), reason: error.to_string() })
-                        .await;
-                }
+                Err(error) if error.may_pass() && is_early() => self.delay(error.to_string()).await,
                 Err(error) => return Err(self.failure(error.rule(), error.to_string())),
             }
-            // A voter that lags holds the next order back. It must not end a task whose host may be off already.
-            let world = if may_have_ordered.load(Ordering::Relaxed) {
-                self.leader.world()
-            } else {
-                self.leader.world_for_power_cut(&self.node)
-            };
-            self.may_order(&world)?;
+            self.may_order(&self.leader.world())?;
+            if let Some(refusal) = self.refusal_by_lag() {
+                // It must not end a task whose host may be off already.
+                if !may_have_ordered.load(Ordering::Relaxed) && !is_early() {
+                    return Err(refusal);
+                }
+                self.delay(refusal.detail).await;
+            }
             sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// Why voters that don't follow the log hold the order back.
+    fn refusal_by_lag(&self) -> Option<Rejection> {
+        let refusal = self.may_order(&self.leader.world_for_power_cut(&self.node)).err()?;
+        let voters = self.leader.sight(&self.leader.world()).voters;
+        let lagging = voters.iter().filter(|(_, follows)| !**follows).map(|(name, _)| name);
+        Some(self.failure(
+            refusal.rule,
+            format!("{}; out of step with the leader: {}", refusal.detail, listed(lagging)),
+        ))
     }
 
     /// A server boots for longer than the fence delay. If its fence did not read "off" now, it would cut the power a second time.
@@ -241,6 +274,10 @@ impl Stage {
 
     fn failure(&self, rule: &'static str, detail: String) -> Rejection {
         Rejection::precondition(rule, format!("node/{}", self.node), detail)
+    }
+
+    async fn delay(&self, reason: String) {
+        self.report(PowerReport::Delayed { task: self.task.clone(), reason }).await;
     }
 
     async fn report(&self, report: PowerReport) {
