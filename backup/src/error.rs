@@ -41,10 +41,9 @@ pub enum Error {
     Damaged(Damage),
     #[error("the repository is damaged: {path} can't be read: {cause}")]
     Unreadable { path: String, cause: String },
-    #[error(
-        "{0}; S3 refuses it, so check the bucket's policy, its encryption key and the file's storage class"
-    )]
-    Refused(String),
+    /// The file may be intact.
+    #[error("could not read {path}: {cause}; {advice}", advice = advice_if_refused(.path))]
+    Refused { path: String, cause: String },
     #[error("{0} was written, and is not there; was the storage replaced or rolled back?")]
     Vanished(String),
     #[error("this host's copy of the index was damaged, and is removed: {0}")]
@@ -72,6 +71,14 @@ fn question_if_absent(location: &str) -> &'static str {
         "is it mounted on this host?"
     } else {
         "does the bucket exist, and is the prefix right?"
+    }
+}
+
+fn advice_if_refused(path: &str) -> &'static str {
+    if path.starts_with('/') {
+        "check the file's owner and permissions"
+    } else {
+        "S3 refuses it, so check the access key, this host's clock, the bucket's policy, its encryption key and the file's storage class"
     }
 }
 

@@ -92,8 +92,6 @@ pub struct Store {
     anchor: Mutex<String>,
     /// After this [`uptime`], the lock counts as lost, and only lock files may be changed. None: no lock was needed.
     pub locked_until: Mutex<Option<Duration>>,
-    /// The last read that S3 has refused, except of a lock. Such a file counts as unreadable, but may be intact.
-    pub refusal: Mutex<Option<String>>,
 }
 
 impl Store {
@@ -123,7 +121,6 @@ impl Store {
             location,
             anchor: Mutex::new(CONFIG.to_owned()),
             locked_until: Mutex::new(None),
-            refusal: Mutex::new(None),
         })
     }
 
@@ -161,28 +158,23 @@ impl Store {
         path: &str,
         call: impl Future<Output = object_store::Result<T>>,
     ) -> Result<Option<T>> {
-        let is_content = action == "read" && !path.starts_with(LOCKS);
-        let path = format!("{}/{path}", self.location);
+        let url = format!("{}/{path}", self.location);
         match RUNTIME.block_on(async { tokio::time::timeout(self.s3_timeout, call).await }) {
             Ok(Ok(answer)) => Ok(Some(answer)),
             Ok(Err(object_store::Error::NotFound { .. })) => Ok(None),
-            Ok(Err(error)) => {
-                let failure = failed(action, &path, &error);
-                if is_content && is_refusal(&error) {
-                    *self.refusal.lock() = Some(failure.to_string());
-                }
-                Err(failure)
-            }
-            Err(timeout) => Err(failed(action, &path, &timeout)),
+            Ok(Err(error)) if is_refusal(&error) => Err(refused(path, failed(action, &url, &error))),
+            Ok(Err(error)) => Err(failed(action, &url, &error)),
+            Err(timeout) => Err(failed(action, &url, &timeout)),
         }
     }
 
     /// Tells damage from an outage: a file is unreadable if it fails twice, and the anchor can be read in between.
+    /// A refusal is never damage. If the anchor is refused too, it is an outage.
     fn attempt_twice<T>(&self, path: &str, read: impl Fn() -> Result<T>) -> Result<T> {
         let began = uptime();
         let anchor = self.anchor.lock().clone();
         match read() {
-            Err(Error::Storage { .. })
+            Err(Error::Storage { .. } | Error::Refused { .. })
                 if path != anchor
                     && uptime() < began + TIMEOUT
                     && matches!(self.read(&anchor), Ok(Some(_))) =>
@@ -192,6 +184,7 @@ impl Store {
                     error => error,
                 })
             }
+            Err(Error::Refused { path, cause }) => Err(Error::Storage { action: "read", path, cause }),
             result => result,
         }
     }
@@ -366,6 +359,16 @@ fn is_refusal(error: &object_store::Error) -> bool {
     )
 }
 
+/// For a call that was denied. A lock that nobody can read must still become stale, so it counts as unreadable.
+fn refused(file: &str, failure: Error) -> Error {
+    match failure {
+        Error::Storage { action: "read", path, cause } if !file.starts_with(LOCKS) => {
+            Error::Refused { path, cause }
+        }
+        failure => failure,
+    }
+}
+
 /// Whether the body of a list did not arrive completely. The library repeats only what fails before the body.
 fn is_cut_off(error: &object_store::Error) -> bool {
     let object_store::Error::Generic { source, .. } = error else { return false };
@@ -394,9 +397,13 @@ fn blocking<T: Send + 'static>(
 ) -> Result<T> {
     let called =
         RUNTIME.block_on(async { tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(call)).await?? });
-    called.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => Error::Absent(location.to_owned()),
-        _ => failed(action, format!("{location}/{path}").trim_end_matches('/'), &error),
+    called.map_err(|error| {
+        let failure = failed(action, format!("{location}/{path}").trim_end_matches('/'), &error);
+        match error.kind() {
+            io::ErrorKind::NotFound => Error::Absent(location.to_owned()),
+            io::ErrorKind::PermissionDenied => refused(path, failure),
+            _ => failure,
+        }
     })
 }
 
@@ -487,5 +494,38 @@ mod tests {
     fn a_missing_bucket_is_not_asked_to_be_mounted() {
         let error = fake_s3::store(TIMEOUT, |_| Response::empty(404)).top().unwrap_err();
         assert!(error.to_string().contains("bucket exist"), "{error}");
+    }
+
+    #[test]
+    fn a_file_that_s3_refuses_is_not_damaged() {
+        let store = fake_s3::store(TIMEOUT, |request| {
+            if request.contains("/pvc/config") {
+                Response { status: 200, body: "content".to_owned() }
+            } else {
+                Response { status: 403, body: "<Code>RequestTimeTooSkewed</Code>".to_owned() }
+            }
+        });
+        let pack = path(PACKS, Id::random());
+        for error in [store.read(&pack).unwrap_err(), store.read_range(&pack, 0, 1).unwrap_err()] {
+            assert!(
+                error.as_damage().is_none() && error.to_string().contains("RequestTimeTooSkewed"),
+                "{error}"
+            );
+        }
+        assert!(matches!(store.size(&pack), Err(Error::Refused { .. })));
+        assert!(matches!(store.read(&path(LOCKS, Id::random())), Err(Error::Unreadable { .. })));
+    }
+
+    #[test]
+    fn a_bucket_that_refuses_everything_has_an_outage() {
+        let store = fake_s3::store(TIMEOUT, |_| Response::empty(403));
+        assert!(matches!(store.read(&path(PACKS, Id::random())), Err(Error::Storage { .. })));
+    }
+
+    #[test]
+    fn a_file_without_permission_is_not_damaged() {
+        let denied = || -> io::Result<()> { Err(io::ErrorKind::PermissionDenied.into()) };
+        let error = blocking("read", "/vault", &path(PACKS, Id::random()), denied).unwrap_err();
+        assert!(error.as_damage().is_none() && error.to_string().contains("permissions"), "{error}");
     }
 }

@@ -15,7 +15,7 @@ use crate::opening::OpeningDamage;
 use crate::repository::{Content, Repository};
 use crate::store::{INDEXES, PACKS, SNAPSHOTS, path};
 use crate::walk::{Roots, Walk};
-use crate::{Channel, Error, Result, repair, window};
+use crate::{Channel, Result, repair, window};
 
 const READS_AT_ONCE: usize = 2;
 
@@ -153,7 +153,7 @@ pub fn examine(
     let mut backups: Vec<&Backup> = broken.iter().filter_map(|root| root.backup.as_ref()).collect();
     backups.sort_by_key(|backup| Reverse((backup.time.map(|time| (time.seconds, time.nanos)), &backup.id)));
     let named = |backup: &Backup| DamagedBackup { id: backup.id.clone(), subject: backup.subject.clone() };
-    let found = Findings {
+    Ok(Findings {
         backups: backups.into_iter().map(named).collect(),
         files: DamagedFiles {
             packs: damaged,
@@ -164,10 +164,7 @@ pub fn examine(
         stored_bytes: stored.values().sum(),
         read_bytes: to_read.values().sum(),
         indexed_packs: indexed.into_keys().collect(),
-    };
-    // A denied read is no evidence of damage, and the fault for damage advises removing the backups.
-    let refusal = repository.store.refusal.lock().clone().filter(|_| found.has_damage());
-    refusal.map_or(Ok(found), |refusal| Err(Error::Refused(refusal)))
+    })
 }
 
 /// Returns those that are damaged.

@@ -239,7 +239,7 @@ impl Index {
 
     fn is_intact(&self, copy: &Location) -> Result<bool> {
         match copy.blob.read(&self.repository, copy.pack.id) {
-            Err(Error::Unreadable { .. }) => Ok(false),
+            Err(Error::Unreadable { .. } | Error::Refused { .. }) => Ok(false),
             read => Ok(read?.is_some()),
         }
     }
@@ -247,17 +247,22 @@ impl Index {
     /// The verified content of a blob, from any copy that is intact.
     pub fn read(&self, kind: BlobType, id: Id) -> Result<Vec<u8>> {
         let mut damage = Damage { cause: format!("blob {id} is missing"), pack: None };
+        let mut refusal = None;
         let plain = self.search(kind, id, |copy| {
             let problem = match copy.blob.read(&self.repository, copy.pack.id) {
                 Ok(None) => "is missing or corrupt".to_owned(),
                 Err(Error::Unreadable { cause, .. }) => format!("can't be read: {cause}"),
+                Err(error @ Error::Refused { .. }) => {
+                    refusal = Some(error);
+                    return Ok(None);
+                }
                 read => return read,
             };
             let pack = path(PACKS, copy.pack.id);
             damage = Damage { cause: format!("{pack} {problem}"), pack: Some(pack) };
             Ok(None)
         })?;
-        plain.ok_or(Error::Damaged(damage))
+        plain.ok_or(refusal.unwrap_or(Error::Damaged(damage)))
     }
 
     pub fn packs_with(&self, blob: &Blob) -> Result<Vec<Id>> {
