@@ -123,13 +123,19 @@ fn note(vm: &Vm) -> String {
 }
 
 /// The details of a VM, and what its operating system says about itself.
-pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> String {
+pub fn page(
+    vm: &Vm,
+    guest: Option<&VmGuest>,
+    used: &[String],
+    has_local_disks: bool,
+    colour: bool,
+) -> String {
     let meta = vm.meta.clone().unwrap_or_default();
     let spec = vm.spec.clone().unwrap_or_default();
     let status = vm.status.clone().unwrap_or_default();
     let observed = status.observed.clone().unwrap_or_default();
     let placement = status.placement.clone().unwrap_or_default();
-    let (priority, recovery) = recovery(&spec);
+    let (priority, recovery) = recovery(&spec, has_local_disks);
     let leaving: Vec<String> = vm.leaving_disks.iter().map(|disk| disk.volume.clone()).collect();
     let page = Page::new(colour)
         .row("Name", &meta.name)
@@ -262,8 +268,14 @@ pub fn seed(seed: &VmSeed) -> String {
 }
 
 /// The VM's priority, and what happens to it when its node is dead.
-fn recovery(spec: &VmSpec) -> (u32, &'static str) {
-    let word = if spec.recover.unwrap_or(true) { "started elsewhere" } else { "stays off" };
+fn recovery(spec: &VmSpec, has_local_disks: bool) -> (u32, &'static str) {
+    let word = if !spec.recover.unwrap_or(true) {
+        "stays off"
+    } else if has_local_disks {
+        "waits for that node, which has its local disks"
+    } else {
+        "started elsewhere"
+    };
     (spec.priority.unwrap_or(100), word)
 }
 
@@ -373,10 +385,10 @@ fn seen(observed: &pvc_proto::v1::Observed) -> Vec<String> {
 }
 
 /// The settings that `vm meta` shows.
-pub fn settings(vm: &Vm, colour: bool) -> String {
+pub fn settings(vm: &Vm, has_local_disks: bool, colour: bool) -> String {
     let spec = vm.spec.clone().unwrap_or_default();
     let limit = spec.node_limit.join(", ");
-    let (priority, recovery) = recovery(&spec);
+    let (priority, recovery) = recovery(&spec, has_local_disks);
     Page::new(colour)
         .row("Node limit", if limit.is_empty() { "any node" } else { &limit })
         .row("Migration method", method(spec.migration_method()))
@@ -386,4 +398,18 @@ pub fn settings(vm: &Vm, colour: bool) -> String {
         .row("Disabled", yes_no(vm.desired() == Power::Disabled))
         .section("Notes", &spec.meta.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>())
         .finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vm_with_local_disks_waits_for_its_node() {
+        let vm = Vm::default();
+        for text in [page(&vm, None, &[], true, false), settings(&vm, true, false)] {
+            assert!(text.contains("waits for that node"), "{text}");
+        }
+        assert!(settings(&vm, false, false).contains("started elsewhere"));
+    }
 }

@@ -3,7 +3,7 @@
 use pvc_proto::FieldMask;
 use pvc_proto::v1::{CreateVmRequest, StartVmRequest, TaskState, UpdateVmRequest, Vm, VmSpec};
 
-use super::get;
+use super::{get, has_local_disks};
 use crate::args::guest::Create;
 use crate::args::vm::Define;
 use crate::args::vm_edit::{MemoryCommand, Meta, Modify, TagCommand, VcpuCommand};
@@ -194,7 +194,8 @@ fn lines(changes: &[Change]) -> String {
 pub async fn meta(cx: &mut Context<'_>, meta: Meta) -> Result<(), Failure> {
     if meta.only_shows() {
         let vm = get(cx, &meta.vm).await?;
-        return cx.reply(&vm, |colour| show::vm::settings(&vm, colour), || vec![meta.vm]);
+        let is_local = has_local_disks(cx, &vm).await;
+        return cx.reply(&vm, |colour| show::vm::settings(&vm, is_local, colour), || vec![meta.vm]);
     }
     let limit = meta.node_limit.as_deref();
     let mut request = UpdateVmRequest {

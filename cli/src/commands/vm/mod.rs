@@ -54,7 +54,12 @@ pub async fn run(cx: &mut Context<'_>, command: VmCommand) -> Result<(), Failure
                     );
                 }
             }
-            cx.reply(&reply, |colour| show::vm::page(&reply, guest.as_ref(), &used, colour), || vec![vm])
+            let is_local = has_local_disks(cx, &reply).await;
+            cx.reply(
+                &reply,
+                |colour| show::vm::page(&reply, guest.as_ref(), &used, is_local, colour),
+                || vec![vm],
+            )
         }
         VmCommand::Dump { vm, spec: true } => {
             let reply = get(cx, &vm).await?.spec.unwrap_or_default();
@@ -104,6 +109,18 @@ pub async fn run(cx: &mut Context<'_>, command: VmCommand) -> Result<(), Failure
 /// Fetches a VM.
 pub(super) async fn get(cx: &mut Context<'_>, name: &str) -> Result<Vm, Failure> {
     cx.call(GetVmRequest { name: name.to_owned(), consistency: 0 }).await
+}
+
+/// Only people are shown that. A volume that can't be fetched does not count.
+async fn has_local_disks(cx: &mut Context<'_>, vm: &Vm) -> bool {
+    let Some(spec) = vm.spec.as_ref().filter(|_| cx.is_for_people()) else { return false };
+    for disk in &spec.disks {
+        let found = volume::get(cx, &disk.volume).await.ok().and_then(|found| found.spec);
+        if found.is_some_and(|found| !found.node.is_empty()) {
+            return true;
+        }
+    }
+    false
 }
 
 impl Listing for VmList {
