@@ -71,6 +71,13 @@ pub fn running(dir: &ClusterDir, host: HostName) -> Option<Process> {
 
 /// Starts a host's BMC unless it runs. Returns whether it was started.
 pub async fn start(dir: &ClusterDir, state: &ClusterState, host: HostName) -> Result<bool, BmcError> {
+    let ipmi = start_ipmi(dir, state, host).await?;
+    let redfish =
+        crate::redfish::resume(dir, state, host).map_err(|source| BmcError::Start { host, source })?;
+    Ok(ipmi || redfish)
+}
+
+async fn start_ipmi(dir: &ClusterDir, state: &ClusterState, host: HostName) -> Result<bool, BmcError> {
     if running(dir, host).is_some() {
         return Ok(false);
     }
@@ -113,7 +120,7 @@ pub(crate) async fn restart_ipmi(
     if !processes::wait_gone(vec![server], DIE_LIMIT).await.is_empty() {
         return Err(BmcError::Undead { host });
     }
-    start(dir, state, host).await.map(drop)
+    start_ipmi(dir, state, host).await.map(drop)
 }
 
 /// Kills a host's BMC to simulate a defect. Returns false if it was not running.

@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use pvc_host::durable_file;
 use pvc_identity::{Alpn, Ca, ClientAuth, Credentials, LeafSpec, ListenerOptions, TlsListener, TlsStore};
-use pvc_process::{Cmd, DaemonLogs};
+use pvc_process::{Cmd, CmdError, DaemonLogs};
 use serde_json::{Value, json};
 
 use crate::bmc::{self, Order};
@@ -46,13 +46,20 @@ pub fn start(dir: &ClusterDir, host: HostName) -> anyhow::Result<String> {
         let ca = Ca::create(&uuid::Uuid::new_v4().to_string(), Timestamp::now())?;
         ca.issue(&LeafSpec::node("bmc", [])?, Timestamp::now())?.save(&folder)?;
     }
-    if running(dir, host).is_none() {
-        let server =
-            Cmd::new(&state.program).args(["--name", state.name.as_str(), "--state"]).arg(dir.root());
-        let server = server.args(["__redfish", "--host", &host.to_string()]).arg(&folder);
-        server.in_netns(state.name.hub_netns()).spawn_daemon(&DaemonLogs::joined(folder.join("log")))?;
-    }
+    resume(dir, &state, host)?;
     Ok(format!("https://{}", state.addresses().bmc(host)))
+}
+
+/// Starts the server if it was ever requested, unless it runs. Returns whether it was started.
+pub fn resume(dir: &ClusterDir, state: &ClusterState, host: HostName) -> Result<bool, CmdError> {
+    let folder = folder(dir, host);
+    if !folder.exists() || running(dir, host).is_some() {
+        return Ok(false);
+    }
+    let server = Cmd::new(&state.program).args(["--name", state.name.as_str(), "--state"]).arg(dir.root());
+    let server = server.args(["__redfish", "--host", &host.to_string()]).arg(&folder);
+    server.in_netns(state.name.hub_netns()).spawn_daemon(&DaemonLogs::joined(folder.join("log")))?;
+    Ok(true)
 }
 
 pub async fn serve(dir: &ClusterDir, host: HostName, certificate: PathBuf) -> anyhow::Result<()> {
