@@ -186,11 +186,8 @@ impl Shown {
                     cx.io.line(format!("{name}  gone"))?;
                 }
             }
-            Output::Json if news => cx.io.line(output::json_line(reply)?)?,
-            Output::Yaml if news => {
-                cx.io.line("---")?;
-                cx.io.out.write_all(output::yaml(reply)?.as_bytes())?;
-            }
+            Output::Json if news => output::watched_json(cx.io, reply)?,
+            Output::Yaml if news => output::watched_yaml(cx.io, reply)?,
             Output::Name => {
                 for name in names::<L>(&changed) {
                     cx.io.line(name)?;

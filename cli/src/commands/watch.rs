@@ -32,17 +32,15 @@ pub async fn run(cx: &mut Context<'_>, asked: WatchArgs) -> Result<(), Failure> 
             continue;
         };
         let Some(subject) = subject(&change) else { continue };
-        let line = match cx.global.output {
-            Output::Json => output::json_line(&change)?,
-            Output::Yaml => format!("---\n{}", output::yaml(&change)?),
-            Output::Name => subject,
-            Output::Table => format!(
-                "{}  {}  {subject}",
-                change.revision,
-                choice(change.kind().as_str_name(), "CHANGE_KIND_")
-            ),
-        };
-        cx.io.line(line.trim_end())?;
+        match cx.global.output {
+            Output::Json => output::watched_json(cx.io, &change)?,
+            Output::Yaml => output::watched_yaml(cx.io, &change)?,
+            Output::Name => cx.io.line(subject)?,
+            Output::Table => {
+                let kind = choice(change.kind().as_str_name(), "CHANGE_KIND_");
+                cx.io.line(format!("{}  {kind}  {subject}", change.revision))?;
+            }
+        }
         cx.io.out.flush()?;
     }
     Ok(())

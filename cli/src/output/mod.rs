@@ -41,7 +41,7 @@ pub fn reply(
             let text = table(io.out_colour());
             io.out.write_all(text.as_bytes())?;
         }
-        Output::Json => print_json(io, reply)?,
+        Output::Json => print_json(io, &json(reply)?)?,
         Output::Yaml => print_yaml(io, reply)?,
         Output::Name => print_names(io, names())?,
     }
@@ -49,10 +49,9 @@ pub fn reply(
     Ok(())
 }
 
-fn print_json(io: &mut Io, reply: &dyn Serialize) -> Result<(), Failure> {
-    let text = json(reply)?;
+fn print_json(io: &mut Io, text: &str) -> Result<(), Failure> {
     if io.out_terminal {
-        io.line(shown_json(&text))?
+        io.line(shown_json(text))?
     } else {
         io.line(text)?
     }
@@ -60,13 +59,24 @@ fn print_json(io: &mut Io, reply: &dyn Serialize) -> Result<(), Failure> {
 }
 
 fn print_yaml(io: &mut Io, reply: &dyn Serialize) -> Result<(), Failure> {
-    let text = yaml(reply)?;
-    if io.out_terminal {
-        io.out.write_all(shown_lines(&text).as_bytes())?
-    } else {
-        io.out.write_all(text.as_bytes())?
-    }
-    Ok(())
+    let text = document(io, yaml(reply)?);
+    Ok(io.out.write_all(text.as_bytes())?)
+}
+
+/// Prints one of a watch's replies, on one line.
+pub fn watched_json(io: &mut Io, reply: &dyn Serialize) -> Result<(), Failure> {
+    print_json(io, &json_line(reply)?)
+}
+
+/// Prints one of a watch's replies, as a document of its own.
+pub fn watched_yaml(io: &mut Io, reply: &dyn Serialize) -> Result<(), Failure> {
+    io.line("---")?;
+    print_yaml(io, reply)
+}
+
+/// YAML or XML for stdout: escaped for a terminal, and unchanged for a file or a pipe.
+pub fn document(io: &Io, text: String) -> String {
+    if io.out_terminal { shown_lines(&text).into_owned() } else { text }
 }
 
 fn print_names(io: &mut Io, names: Vec<String>) -> Result<(), Failure> {
@@ -91,4 +101,22 @@ pub fn yaml(reply: &dyn Serialize) -> Result<String, Failure> {
     let text =
         serde_saphyr::to_string(&reply).map_err(|e| Failure::new(Exit::Other, "yaml", e.to_string()))?;
     Ok(if text.ends_with('\n') { text } else { text + "\n" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watch_escapes_texts_only_for_a_terminal() {
+        let reply = serde_json::json!({"note": "abc\u{202e}fed"});
+        let printed = |out_terminal| {
+            let file = tempfile::NamedTempFile::new().expect("a file");
+            let mut io = Io { out: Box::new(file.reopen().expect("a file")), out_terminal, ..Io::silent() };
+            assert!(watched_json(&mut io, &reply).is_ok() && watched_yaml(&mut io, &reply).is_ok());
+            std::fs::read_to_string(file.path()).expect("text")
+        };
+        assert!(printed(true).is_ascii());
+        assert!(printed(false).contains('\u{202e}'));
+    }
 }

@@ -24,6 +24,7 @@ use crate::console;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::listing::{self, Listing};
+use crate::output;
 use crate::show;
 use crate::spec;
 
@@ -63,12 +64,13 @@ pub async fn run(cx: &mut Context<'_>, command: VmCommand) -> Result<(), Failure
         }
         VmCommand::Dump { vm, spec: true } => {
             let reply = get(cx, &vm).await?.spec.unwrap_or_default();
-            let yaml = spec::write_yaml(&reply)?;
+            let yaml = output::document(cx.io, spec::write_yaml(&reply)?);
             cx.reply(&reply, |_| yaml, || vec![vm])
         }
         VmCommand::Dump { vm, spec: false } => {
             let reply = cx.call(DumpVmRequest { name: vm.clone() }).await?;
-            cx.reply(&reply, |_| format!("{}\n", reply.xml.trim_end()), || vec![vm])
+            let xml = output::document(cx.io, format!("{}\n", reply.xml.trim_end()));
+            cx.reply(&reply, |_| xml, || vec![vm])
         }
         VmCommand::Fit { vm } => super::planning::fit(cx, vm).await,
         VmCommand::History { vm, newest } => history::run(cx, format!("vm/{vm}"), newest).await,
