@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use pvc_client::content::Checksum;
+use pvc_client::content::{AWAITS_TURN_RULE, Checksum};
 use pvc_proto::v1::UploadVolumeRequest;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -29,8 +29,6 @@ pub use source::{Source, VolumeFile};
 /// How long a transfer is retried without any progress. Its host can reboot in this time.
 pub const RETRY_FOR: Duration = Duration::from_secs(600);
 pub const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// The node has answered that other transfers come first. That may last for days.
-const AWAITS_TURN: &str = "awaits-turn";
 const CONFIRM_EVERY: Duration = Duration::from_secs(3);
 /// Enough to go back to the node's last checkpoint without reading the file again.
 const POSITIONS_MAX: usize = 4096;
@@ -167,7 +165,7 @@ impl Upload<'_> {
             file_bytes: self.source.length,
             ..UploadVolumeRequest::default()
         };
-        self.session.call(empty).await.is_err_and(|failure| failure.rule == AWAITS_TURN)
+        self.session.call(empty).await.is_err_and(|failure| failure.rule == AWAITS_TURN_RULE)
     }
 
     /// Returns before the last piece, or as soon as the cluster does not take a piece.

@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 
 /// The most data in one message.
 pub const PIECE_BYTES: u64 = 1 << 20;
+/// The rule with which a node answers that other transfers come first. That may last for days.
+pub const AWAITS_TURN_RULE: &str = "awaits-turn";
 
 /// The length and the CRC-32 of a file so far. Unlike a cryptographic hash, it passes a hole of any size at once, and
 /// can be continued from its value. It detects accidents, not forgery.

@@ -6,6 +6,9 @@ use crate::machine::MIB;
 pub const HEAD_BYTES: usize = 4096;
 /// `pvesm export` writes the disk's size before it, in little-endian order.
 pub const PREFIX_BYTES: u64 = 8;
+pub const ZSTD_MAGIC: &[u8] = b"\x28\xb5\x2f\xfd";
+/// pzstd begins with a skippable frame.
+pub const PZSTD_MAGIC: &[u8] = b"\x50\x2a\x4d\x18";
 pub(crate) const SECTOR: u64 = 512;
 const DISK_BYTES_MAX: u64 = 64 << 40;
 
@@ -83,9 +86,8 @@ struct Magic {
 const STREAMS: [Magic; 12] = [
     Magic { offset: 0, bytes: b"\x1f\x8b\x08", stream: "a gzip file" },
     Magic { offset: 0, bytes: b"\xfd7zXZ\0", stream: "an xz file" },
-    Magic { offset: 0, bytes: b"\x28\xb5\x2f\xfd", stream: "a zstd file" },
-    // pzstd begins with a skippable frame.
-    Magic { offset: 0, bytes: b"\x50\x2a\x4d\x18", stream: "a zstd file" },
+    Magic { offset: 0, bytes: ZSTD_MAGIC, stream: "a zstd file" },
+    Magic { offset: 0, bytes: PZSTD_MAGIC, stream: "a zstd file" },
     Magic { offset: 0, bytes: b"BZh", stream: "a bzip2 file" },
     Magic { offset: 0, bytes: b"\x89LZO", stream: "an lzop file" },
     Magic { offset: 0, bytes: b"PK\x03\x04", stream: "a zip archive" },

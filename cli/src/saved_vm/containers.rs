@@ -8,16 +8,13 @@ use std::path::Path;
 use flate2::read::MultiGzDecoder;
 use pvc_import::FILES_MAX;
 use pvc_import::archive::vma;
-use pvc_import::header::Header;
+use pvc_import::header::{Header, PZSTD_MAGIC, ZSTD_MAGIC};
 use zip::CompressionMethod;
 
 use super::{Entry, Files, Place};
 use crate::upload::Window;
 
 const GZIP: &[u8] = b"\x1f\x8b";
-const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
-/// pzstd begins with a skippable frame.
-const PZSTD: &[u8] = b"\x50\x2a\x4d\x18";
 /// The largest window of `zstd --long`.
 const ZSTD_WINDOW_LOG_MAX: u32 = 31;
 const ONE_DISK: &str = "`pvc storage volume import` reads a single disk";
@@ -81,7 +78,7 @@ pub(super) fn archive(path: &Path) -> io::Result<Files> {
         b"PK\x03\x04" => zip(path),
         b"\x89LZO" => Err(io::Error::other("it is compressed with lzop; decompress it first: lzop -d FILE")),
         _ if head(decompressed(path)?)? == vma::MAGIC => vzdump(path),
-        first if first.starts_with(GZIP) || first == ZSTD || first == PZSTD => {
+        first if first.starts_with(GZIP) || first == ZSTD_MAGIC || first == PZSTD_MAGIC => {
             Err(io::Error::other("it is compressed, and no vzdump archive of a VM; decompress it first"))
         }
         _ => tar(path),
@@ -91,7 +88,7 @@ pub(super) fn archive(path: &Path) -> io::Result<Files> {
 pub(super) fn decompressed(path: &Path) -> io::Result<Box<dyn Read>> {
     let (first, file) = (head(File::open(path)?)?, File::open(path)?);
     Ok(match &first[..] {
-        ZSTD | PZSTD => {
+        ZSTD_MAGIC | PZSTD_MAGIC => {
             let mut decoder = zstd::Decoder::new(file)?;
             decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
             Box::new(decoder)

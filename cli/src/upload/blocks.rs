@@ -4,13 +4,13 @@
 use futures::{StreamExt as _, TryStreamExt as _, future};
 use indicatif::ProgressBar;
 use pvc_client::blocks::{self, BLANK, BLOCK_BYTES, BlockHash, HASH_BYTES};
-use pvc_client::content::{Checksum, PIECE_BYTES};
+use pvc_client::content::{AWAITS_TURN_RULE, Checksum, PIECE_BYTES};
 use pvc_proto::v1::{BlockHashes, BlockRequest, FileExtent, UploadVolumeRequest, UploadVolumeResponse};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{AWAITS_TURN, PIECES_UNDER_WAY, RETRY_AFTER, RETRY_FOR, Source, bar};
+use super::{PIECES_UNDER_WAY, RETRY_AFTER, RETRY_FOR, Source, bar};
 use crate::call::Session;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -130,7 +130,7 @@ impl<'a> BlockUpload<'a> {
         let mut answered = Instant::now();
         loop {
             match self.session.call(request.clone()).await {
-                Err(failure) if failure.rule == AWAITS_TURN => answered = Instant::now(),
+                Err(failure) if failure.rule == AWAITS_TURN_RULE => answered = Instant::now(),
                 Err(failure) if failure.exit == Exit::Unreachable && answered.elapsed() < RETRY_FOR => {}
                 answer => return answer,
             }

@@ -79,9 +79,8 @@ pub fn look(head: &[u8]) -> Result<Content, String> {
     let packings = [
         (&b"\x1f\x8b"[..], Packing::Gzip),
         (b"\xfd7zXZ\0", Packing::Xz),
-        (b"\x28\xb5\x2f\xfd", Packing::Zstd),
-        // pzstd begins with a skippable frame.
-        (b"\x50\x2a\x4d\x18", Packing::Zstd),
+        (header::ZSTD_MAGIC, Packing::Zstd),
+        (header::PZSTD_MAGIC, Packing::Zstd),
         (b"BZh", Packing::Bzip2),
     ];
     if head.is_empty() {

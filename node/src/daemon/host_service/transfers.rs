@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pvc_client::content::Checksum;
+use pvc_client::content::{AWAITS_TURN_RULE, Checksum};
 use pvc_coordinator::services::hosts::{PIECES_WAITING_MAX, Transfers, buffered_answers};
 use pvc_coordinator::services::{Answers, Sink};
 use pvc_coordinator::status;
@@ -90,7 +90,7 @@ impl Transfers for HostCalls {
         let (code, rule) = match refusal {
             Refusal::NotNow if uploads.is_queued(uid) => {
                 detail = format!("it {AWAITS_TURN}");
-                (Code::Unavailable, "awaits-turn")
+                (Code::Unavailable, AWAITS_TURN_RULE)
             }
             // The sender tries again.
             Refusal::NotNow => (Code::Unavailable, "file-usable"),
