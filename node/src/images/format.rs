@@ -141,7 +141,7 @@ pub fn look(head: &[u8]) -> Result<Content, String> {
         }
         None => {
             "it is neither an image of a known format nor a disk that can be started; for a raw data disk: \
-             volume import --raw, which does not decompress it"
+             volume import --raw, which does not decompress it, so pipe a compressed one into it"
                 .to_owned()
         }
     })
