@@ -92,6 +92,8 @@ pub struct Store {
     anchor: Mutex<String>,
     /// After this [`uptime`], the lock counts as lost, and only lock files may be changed. None: no lock was needed.
     pub locked_until: Mutex<Option<Duration>>,
+    /// The last denied read of a file that is no pack. That file counts as unreadable, so that it stops no restore, but may be intact.
+    pub refusal: Mutex<Option<Error>>,
 }
 
 impl Store {
@@ -121,6 +123,7 @@ impl Store {
             location,
             anchor: Mutex::new(CONFIG.to_owned()),
             locked_until: Mutex::new(None),
+            refusal: Mutex::new(None),
         })
     }
 
@@ -169,10 +172,11 @@ impl Store {
     }
 
     /// Tells damage from an outage: a file is unreadable if it fails twice, and the anchor can be read in between.
-    /// A refusal is never damage. If the anchor is refused too, it is an outage.
+    /// If the anchor is refused too, it is an outage.
     fn attempt_twice<T>(&self, path: &str, read: impl Fn() -> Result<T>) -> Result<T> {
         let began = uptime();
         let anchor = self.anchor.lock().clone();
+        let is_pack = path.starts_with(PACKS);
         match read() {
             Err(Error::Storage { .. } | Error::Refused { .. })
                 if path != anchor
@@ -181,6 +185,11 @@ impl Store {
             {
                 read().map_err(|error| match error {
                     Error::Storage { path, cause, .. } => Error::Unreadable { path, cause },
+                    Error::Refused { path, cause } if !is_pack => {
+                        *self.refusal.lock() =
+                            Some(Error::Refused { path: path.clone(), cause: cause.clone() });
+                        Error::Unreadable { path, cause }
+                    }
                     error => error,
                 })
             }
@@ -514,6 +523,9 @@ mod tests {
         }
         assert!(matches!(store.size(&pack), Err(Error::Refused { .. })));
         assert!(matches!(store.read(&path(LOCKS, Id::random())), Err(Error::Unreadable { .. })));
+        assert!(store.refusal.lock().is_none());
+        assert!(matches!(store.read(&path(SNAPSHOTS, Id::random())), Err(Error::Unreadable { .. })));
+        assert!(store.refusal.lock().is_some());
     }
 
     #[test]

@@ -153,7 +153,7 @@ pub fn examine(
     let mut backups: Vec<&Backup> = broken.iter().filter_map(|root| root.backup.as_ref()).collect();
     backups.sort_by_key(|backup| Reverse((backup.time.map(|time| (time.seconds, time.nanos)), &backup.id)));
     let named = |backup: &Backup| DamagedBackup { id: backup.id.clone(), subject: backup.subject.clone() };
-    Ok(Findings {
+    let found = Findings {
         backups: backups.into_iter().map(named).collect(),
         files: DamagedFiles {
             packs: damaged,
@@ -164,7 +164,10 @@ pub fn examine(
         stored_bytes: stored.values().sum(),
         read_bytes: to_read.values().sum(),
         indexed_packs: indexed.into_keys().collect(),
-    })
+    };
+    // A denied read is no evidence of damage, and the fault for damage advises removing the backups.
+    let refusal = repository.store.refusal.lock().take().filter(|_| found.has_damage());
+    refusal.map_or(Ok(found), Err)
 }
 
 /// Returns those that are damaged.
