@@ -87,7 +87,7 @@ def test_a_rollback_without_room_leaves_the_vm_as_it_was(start_cluster):
     volume("import db disk --pool small")
     pvc("vm create db --vcpus 1 --memory 32M --disk db")
     pvc("vm snapshot add db before")
-    refused("vm snapshot rollback db before", "is full")
+    refused("vm snapshot rollback db before", "is too full")
     pvc("vm snapshot remove db before")
     hosts.holds("db", "disk")
     pvc("vm start db")

@@ -27,7 +27,7 @@ use pvc_model::{Name, Uid};
 use tokio::sync::Semaphore;
 
 use super::copy::{Stop, copy};
-use super::stream::{Fail, FileTarget, Source, Target};
+use super::stream::{Fail, FileTarget, Room, Source, Target};
 use super::{
     DirectoryId, DiskSource, Origin, Proof, Space, Staging, StatePart, StorageDriver, StorageError,
     StoredSnapshot, StoredVolume, Work, lock,
@@ -142,6 +142,10 @@ impl DirectoryStorage {
         }
     }
 
+    fn room(&self) -> io::Result<Room> {
+        Ok(Room::in_pool(&self.pool, space_of(&self.directory)?))
+    }
+
     fn size_of(&self, path: &Path) -> Result<Option<u64>, StorageError> {
         match std::fs::metadata(path) {
             Ok(found) => Ok(Some(found.len())),
@@ -172,6 +176,7 @@ impl DirectoryStorage {
         }
         made.map_err(|stop: Stop| match stop {
             Stop::Cancelled => StorageError::Cancelled,
+            Stop::NoRoom(error) => error,
             Stop::Io(error) => self.failed(format!("write {}", path.display()), need_bytes)(error),
         })
     }
@@ -284,7 +289,7 @@ impl StorageDriver for DirectoryStorage {
             let (source, length) = pool.origin_path(&origin)?;
             let from = File::open(&source).map_err(pool.failed(format!("open {}", source.display()), 0))?;
             let size = size_bytes.max(length);
-            pool.make(&path, size, |to| copy(&from, to, size, &work))
+            pool.make(&path, size, |to| copy(&from, to, size, || pool.room(), &work))
         })
         .await
     }
@@ -334,7 +339,7 @@ impl StorageDriver for DirectoryStorage {
                 return Err(StorageError::NoSuchVolume { pool: pool.pool.clone(), uid: volume });
             };
             let from = File::open(&source).map_err(pool.failed(format!("open {}", source.display()), 0))?;
-            let size_bytes = pool.make(&path, size_bytes, |to| copy(&from, to, size_bytes, &work))?;
+            let size_bytes = pool.make(&path, size_bytes, |to| copy(&from, to, size_bytes, || pool.room(), &work))?;
             Ok(StoredSnapshot { name, size_bytes })
         })
         .await

@@ -59,7 +59,7 @@ impl DirectoryStorage {
             let from = File::open(&source).map_err(self.failed(format!("open {}", source.display()), 0))?;
             let size = size_bytes.max(length);
             self.make(&new, size, |to| {
-                copy(&from, to, size, work)?;
+                copy(&from, to, size, || self.room(), work)?;
                 Ok(to.set_modified(UNWRITTEN)?)
             })
             .map_err(|error| {
