@@ -364,6 +364,7 @@ def test_a_live_move_fills_no_pool(hosts: Cluster, pool: str) -> None:
     pvc("storage pool modify vms2 --quota 300M")
     name = volume("move a vms2 --no-wait")["meta"]["name"]
     wait_for("the copy", lambda: "<mirror type" in hosts.local("exec hv1 virsh dumpxml a"))
+    wait_for("its limit", lambda: f"bandwidth={4 * MIB}" in hosts.local("exec hv1 virsh blockjob a vda --raw --bytes"))
     pvc("storage pool modify vms2 --quota 200M")
     wait_for("the end of the move", lambda: pvc(f"task info {name}")["state"] != "TASK_STATE_RUNNING", every=1)
     task = pvc(f"task info {name}")

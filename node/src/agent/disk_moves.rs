@@ -48,16 +48,19 @@ async fn advance(
     disk_move: &DiskMove,
     watch: &RoomWatch,
 ) -> Result<Option<(u8, String)>, String> {
-    if disk_move.phase == DiskMovePhase::Copying {
-        require_room(&deps.pools.now(), disk_move, watch).await.map_err(|error| error.to_string())?;
-    }
+    let rate_bytes_max = match disk_move.phase {
+        DiskMovePhase::Copying => {
+            require_room(&deps.pools.now(), disk_move, watch).await.map_err(|error| error.to_string())?
+        }
+        _ => None,
+    };
     let from = source(deps, &disk_move.from).await?;
     // The target's pool may be what has failed.
     let to = match disk_move.phase {
         DiskMovePhase::Aborting => from.clone(),
         _ => source(deps, &disk_move.to).await?,
     };
-    let mirror = DiskMirror { task: disk_move.task.clone(), phase: disk_move.phase, from, to };
+    let mirror = DiskMirror { task: disk_move.task.clone(), phase: disk_move.phase, from, to, rate_bytes_max };
     match deps.hypervisor.mirror_disk(guest, &mirror).await {
         Ok(MirrorProgress::Done) => Ok(None),
         Ok(MirrorProgress::Percent(percent)) => Ok(Some((percent, String::new()))),
@@ -69,7 +72,8 @@ async fn advance(
     }
 }
 
-async fn require_room(pools: &Pools, disk_move: &DiskMove, watch: &RoomWatch) -> Result<(), Shortage> {
+/// Returns how many bytes per second the copy may write.
+async fn require_room(pools: &Pools, disk_move: &DiskMove, watch: &RoomWatch) -> Result<Option<u64>, Shortage> {
     let need = async {
         if !watch.begins(&disk_move.task) {
             return None;

@@ -2,6 +2,7 @@
 //! it also blocks the copy, which then can't be aborted, and the guest that waits for it.
 //!
 //! QEMU does not ask before it writes, so a copy must end while there is still room. A pool that does not answer ends none.
+//! Where the figures lag, a copy slows down as the pool fills. At full speed, it would have to end long before that.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -86,22 +87,24 @@ impl RoomWatch {
     }
 
     pub async fn look(&self, pools: &Pools, pool: &Name) -> Result<(), Shortage> {
-        self.check(pools, pool, ready(None)).await
+        self.check(pools, pool, ready(None)).await.map(drop)
     }
 
     /// Also requires room for the bytes that `need` gives. It is awaited only if the pool has answered.
+    /// Returns [`Room::rate_bytes_max`].
     pub async fn check(
         &self,
         pools: &Pools,
         pool: &Name,
         need: impl Future<Output = Option<u64>>,
-    ) -> Result<(), Shortage> {
-        let Some(room) = read(pools, pool).await else { return Ok(()) };
+    ) -> Result<Option<u64>, Shortage> {
+        let Some(room) = read(pools, pool).await else { return Ok(None) };
+        let rate_bytes_max = room.rate_bytes_max();
         let outlook = self.judge(pool, room.clone());
         if let Some(need_bytes) = need.await {
             require(room, need_bytes)?;
         }
-        outlook
+        outlook.map(|()| rate_bytes_max)
     }
 }
 
@@ -158,5 +161,32 @@ mod tests {
             second += 1;
         }
         assert!((512..2048).contains(&(free_at(second) >> 20)), "after {second} s");
+    }
+
+    /// The MiB that are left of 20,000 when such copies, which are as fast as they may, are ended.
+    async fn left_by(copies: u64) -> u64 {
+        const LAG: usize = 15;
+        let watch = RoomWatch::default();
+        let pool = name("vms");
+        let mut history = vec![20_000_u64 << 20; LAG + 1];
+        loop {
+            let free_bytes = history[history.len() - 1];
+            let space = Space { total_bytes: 1 << 40, free_bytes: history[history.len() - 1 - LAG] };
+            let room = Room { lag: Duration::from_secs(LAG as u64), ..Room::in_pool(&pool, space) };
+            let rate_bytes = room.rate_bytes_max().expect("its figures lag");
+            if watch.judge(&pool, room).is_err() {
+                return free_bytes >> 20;
+            }
+            history.push(free_bytes.saturating_sub(copies * rate_bytes));
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fast_copy_gets_all_but_the_reserve_and_several_fill_no_pool() {
+        assert!((512..600).contains(&left_by(1).await));
+        for copies in 2..=4 {
+            assert!(left_by(copies).await >= 512, "{copies} copies");
+        }
     }
 }

@@ -124,6 +124,8 @@ pub struct DiskMirror {
     pub phase: DiskMovePhase,
     pub from: DiskSource,
     pub to: DiskSource,
+    /// Bytes per second for the copy, not for the guest's writes. None: the limit stays as it is.
+    pub rate_bytes_max: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -56,9 +56,11 @@ pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<
             }
             set_mark(domain, mirror, "")?;
             start(domain, uid, &target, mirror)?;
+            limit(domain, &target, mirror)?;
             return Ok(MirrorProgress::Percent(0));
         }
         (DiskMovePhase::Copying, Some((target, MirrorJob::Running))) => {
+            limit(domain, &target, mirror)?;
             let (done, all) = position(domain, &target)?;
             let percent = (u128::from(done) * 100).checked_div(all.into()).unwrap_or(0);
             return Ok(MirrorProgress::Percent(percent.min(99) as u8));
@@ -134,6 +136,14 @@ fn start(domain: &Domain, uid: Uid, target: &str, mirror: &DiskMirror) -> Result
     })
 }
 
+fn limit(domain: &Domain, target: &str, mirror: &DiskMirror) -> Result<(), CallError> {
+    let Some(rate_bytes) = mirror.rate_bytes_max else { return Ok(()) };
+    let target = CString::new(target).unwrap_or_default();
+    let flags = sys::VIR_DOMAIN_BLOCK_JOB_SPEED_BANDWIDTH_BYTES;
+    // SAFETY: the domain is alive, and the text ends in NUL.
+    check(unsafe { sys::virDomainBlockJobSetSpeed(domain.as_ptr(), target.as_ptr(), rate_bytes, flags) })
+}
+
 /// Returns when the job has ended.
 fn end(domain: &Domain, target: &str, flags: u32) -> Result<(), CallError> {
     let target = CString::new(target).unwrap_or_default();
@@ -178,6 +188,7 @@ mod tests {
             phase: DiskMovePhase::Copying,
             from: DiskSource::RawFile { path: "/pool/a.raw".into() },
             to: DiskSource::Block { path: file.path().to_owned() },
+            rate_bytes_max: None,
         };
         assert_eq!(size_to_grow_to(12 << 20, &mirror).ok(), Some(None));
         assert_eq!(size_to_grow_to(10 << 20, &mirror).ok(), Some(Some(12 << 20)));

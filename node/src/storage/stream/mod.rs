@@ -34,6 +34,10 @@ use super::{Space, StorageDriver, StorageError};
 
 /// The timeout of programs that work through a whole volume: 64 TiB at 10 MB/s.
 pub const WHOLE_VOLUME: Duration = Duration::from_secs(82 * 24 * 3600);
+/// So many copies at a time can't fill a pool whose figures do not show their writes yet.
+const UNSEEN_COPIES: u64 = 4;
+/// What they write at this rate fits into the reserve.
+const RATE_BYTES_MIN: u64 = 4 << 20;
 
 /// How far a target is durably filled. It is stored beside the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +119,13 @@ impl Room {
 
     fn usable(&self) -> u64 {
         self.free_bytes.saturating_sub(self.reserved_bytes)
+    }
+
+    /// The bytes per second for a copy that can't be told to wait for the figures. None: they are up to date.
+    pub fn rate_bytes_max(&self) -> Option<u64> {
+        // It slows down only when the figures show its writes, and that shows late again.
+        let seconds = 2 * self.lag.as_secs();
+        Some(self.free_bytes.checked_div(UNSEEN_COPIES * seconds)?.max(RATE_BYTES_MIN))
     }
 
     pub fn require(self, need_bytes: u64) -> Result<u64, StorageError> {
