@@ -60,7 +60,8 @@ async fn advance(
         DiskMovePhase::Aborting => from.clone(),
         _ => source(deps, &disk_move.to).await?,
     };
-    let mirror = DiskMirror { task: disk_move.task.clone(), phase: disk_move.phase, from, to, rate_bytes_max };
+    let mirror =
+        DiskMirror { task: disk_move.task.clone(), phase: disk_move.phase, from, to, rate_bytes_max };
     match deps.hypervisor.mirror_disk(guest, &mirror).await {
         Ok(MirrorProgress::Done) => Ok(None),
         Ok(MirrorProgress::Percent(percent)) => Ok(Some((percent, String::new()))),
@@ -73,7 +74,11 @@ async fn advance(
 }
 
 /// Returns how many bytes per second the copy may write.
-async fn require_room(pools: &Pools, disk_move: &DiskMove, watch: &RoomWatch) -> Result<Option<u64>, Shortage> {
+async fn require_room(
+    pools: &Pools,
+    disk_move: &DiskMove,
+    watch: &RoomWatch,
+) -> Result<Option<u64>, Shortage> {
     let need = async {
         if !watch.begins(&disk_move.task) {
             return None;

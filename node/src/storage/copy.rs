@@ -32,7 +32,13 @@ impl From<io::Error> for Stop {
 }
 
 /// Copies a file into an empty file. If the new one is larger, the rest reads as zeroes.
-pub(super) fn copy(from: &File, to: &File, size_bytes: u64, room: impl Fn() -> io::Result<Room>, work: &Work) -> Result<(), Stop> {
+pub(super) fn copy(
+    from: &File,
+    to: &File,
+    size_bytes: u64,
+    room: impl Fn() -> io::Result<Room>,
+    work: &Work,
+) -> Result<(), Stop> {
     if work.cancel.is_cancelled() {
         return Err(Stop::Cancelled);
     }
@@ -47,7 +53,13 @@ pub(super) fn copy(from: &File, to: &File, size_bytes: u64, room: impl Fn() -> i
     Ok(())
 }
 
-fn copy_data(from: &File, to: &File, length: u64, room: impl Fn() -> io::Result<Room>, work: &Work) -> Result<(), Stop> {
+fn copy_data(
+    from: &File,
+    to: &File,
+    length: u64,
+    room: impl Fn() -> io::Result<Room>,
+    work: &Work,
+) -> Result<(), Stop> {
     let mut chunk = vec![0; CHUNK];
     let mut allowed_bytes = 0;
     let mut at = 0;

@@ -339,7 +339,8 @@ impl StorageDriver for DirectoryStorage {
                 return Err(StorageError::NoSuchVolume { pool: pool.pool.clone(), uid: volume });
             };
             let from = File::open(&source).map_err(pool.failed(format!("open {}", source.display()), 0))?;
-            let size_bytes = pool.make(&path, size_bytes, |to| copy(&from, to, size_bytes, || pool.room(), &work))?;
+            let size_bytes =
+                pool.make(&path, size_bytes, |to| copy(&from, to, size_bytes, || pool.room(), &work))?;
             Ok(StoredSnapshot { name, size_bytes })
         })
         .await

@@ -38,6 +38,8 @@ pub const WHOLE_VOLUME: Duration = Duration::from_secs(82 * 24 * 3600);
 const UNSEEN_COPIES: u64 = 4;
 /// What they write at this rate fits into the reserve.
 const RATE_BYTES_MIN: u64 = 4 << 20;
+/// So does this much of each.
+const SHARE_BYTES_MIN: u64 = 128 << 20;
 
 /// How far a target is durably filled. It is stored beside the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,6 +123,14 @@ impl Room {
         self.free_bytes.saturating_sub(self.reserved_bytes)
     }
 
+    /// What one copy may write until the figures are up to date again.
+    fn share(&self) -> u64 {
+        match self.lag.is_zero() {
+            true => self.usable(),
+            false => (self.usable() / UNSEEN_COPIES).max(SHARE_BYTES_MIN).min(self.usable()),
+        }
+    }
+
     /// The bytes per second for a copy that can't be told to wait for the figures. None: they are up to date.
     pub fn rate_bytes_max(&self) -> Option<u64> {
         // It slows down only when the figures show its writes, and that shows late again.
@@ -128,9 +138,10 @@ impl Room {
         Some(self.free_bytes.checked_div(UNSEEN_COPIES * seconds)?.max(RATE_BYTES_MIN))
     }
 
+    /// Returns how much may be written before the next reading.
     pub fn require(self, need_bytes: u64) -> Result<u64, StorageError> {
         if need_bytes <= self.usable() {
-            return Ok(self.usable());
+            return Ok(self.share().max(need_bytes));
         }
         let Room { place, free_bytes, reserved_bytes, .. } = self;
         Err(StorageError::NoRoom { place, free_bytes, reserved_bytes })

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use proptest::prelude::*;
@@ -11,10 +12,10 @@ use proptest::test_runner::{Config, RngSeed};
 use pvc_model::{Name, Uid};
 use tempfile::TempDir;
 
-use super::{Allocation, Writer};
+use super::{Allocation, Room, Writer};
 use crate::storage::across::NewVolume;
 use crate::storage::directory::DirectoryStorage;
-use crate::storage::{Origin, Proof, StorageDriver as _, StorageError, Work};
+use crate::storage::{Origin, Proof, Space, StorageDriver as _, StorageError, Work};
 
 const TIB: u64 = 1 << 40;
 const PLACES: [u64; 3] = [0, TIB / 2 + 1, TIB - 4];
@@ -105,6 +106,18 @@ async fn a_damaged_copy_is_not_published() {
         let result = copy.repeat_on("hv1").await;
         assert!(matches!(result, Err(StorageError::Corrupt { .. })), "{result:?}");
         assert!(copy.files().is_empty());
+    }
+}
+
+#[test]
+fn copies_that_do_not_see_each_other_fill_no_pool() {
+    for copies in 1..=4 {
+        let mut space = Space { total_bytes: TIB, free_bytes: 20_000 << 20 };
+        let room = |space| Room { lag: Duration::from_secs(15), ..Room::in_pool(&name("vms"), space) };
+        while let Ok(share_bytes) = room(space).require(1) {
+            space.free_bytes = space.free_bytes.saturating_sub(copies * share_bytes);
+        }
+        assert!((1..=512 << 20).contains(&space.free_bytes), "{copies} copies: {space:?}");
     }
 }
 

@@ -131,7 +131,7 @@ impl Writer {
             device.flush().await?;
             self.save().await?;
             // Others write to the pool too.
-            self.room = self.room.min(self.target.room().await?.usable());
+            self.room = self.room.min(self.target.room().await?.share());
         }
         self.device = Some(device);
         Ok(())
@@ -153,7 +153,7 @@ impl Writer {
         }
         let device = self.target.open(self.state.capacity, resume).await?;
         self.save().await?;
-        self.room = self.target.room().await?.usable();
+        self.room = self.target.room().await?.share();
         Ok(device)
     }
 
