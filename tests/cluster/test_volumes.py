@@ -381,6 +381,21 @@ def test_a_live_move_fills_no_pool(hosts: Cluster, pool: str) -> None:
 
 
 @in_ceph
+def test_a_disk_that_moves_into_ceph_keeps_its_key(hosts: Cluster, pool: str) -> None:
+    """QEMU has logged in for the copy before the rotation, and goes on with that login."""
+    volume("import a dense --pool shared --raw")
+    volume("add boot 1M --pool shared")
+    pvc("vm create a --vcpus 1 --memory 32M --disk boot --disk a")
+    pvc("vm start a -t hv1")
+    throttle(hosts, pool, MIB // 3)
+    volume("move a vms --no-wait")
+    wait_for("the copy", lambda: "<mirror type" in hosts.local("exec hv1 virsh dumpxml a"))
+    pvc("storage ceph rotate-keys")
+    wait_for("the VM's old key", lambda: "still used by vm/a" in run("pvc cluster fault list"), every=1)
+    assert "client.pvc" in hosts.ceph("ceph auth ls").split()
+
+
+@in_ceph
 def test_a_new_pool_fills_up(hosts: Cluster, pool: str) -> None:
     """No image was ever deleted in it. A removal frees its data, and what must wait says why."""
 

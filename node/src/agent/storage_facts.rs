@@ -111,7 +111,7 @@ impl Agent {
     fn may_open_disks(&self) -> bool {
         !self.volumes_busy.is_empty()
             || self.memories.values().any(|memory| memory.doing.is_some() || memory.uncertain_since.is_some())
-            || self.view.vms.values().any(|vm| vm.migration.is_some())
+            || self.view.vms.values().any(|vm| vm.migration.is_some() || vm.disk_move.is_some())
     }
 
     /// Must succeed before the VM's guest opens a disk. libvirt gets the key each time, because it forgets it when it restarts.
