@@ -59,7 +59,7 @@ impl Agent {
         let facts = &self.facts.ceph;
         let checks_users = ceph.as_ref().is_some_and(|ceph| match ceph.user == facts.user {
             true => !facts.old_key_vms.is_empty(),
-            false => !self.may_open_disks(),
+            false => !self.may_open_disks() && !deps.pools.has_other_ceph_user(&ceph.user),
         });
         self.works.spawn(async move {
             let mut users = None;

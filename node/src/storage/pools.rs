@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
 use pvc_model::pool::PoolKind;
@@ -33,13 +33,15 @@ pub struct PoolSet {
     /// The drivers of added pools. They stay, because they remember which directory they have seen.
     added: Arc<Mutex<BTreeMap<Uid, Arc<dyn StorageDriver>>>>,
     now: Arc<RwLock<Arc<Pools>>>,
+    /// The logins of Ceph's drivers. Work keeps the one that it has begun with, and so does an open image.
+    logins: Arc<Mutex<Vec<Weak<CephAccess>>>>,
 }
 
 impl PoolSet {
     pub fn new(configured: Pools, places: Option<HostPlaces>) -> Self {
         let configured = Arc::new(configured);
         let now = Arc::new(RwLock::new(configured.clone()));
-        PoolSet { configured, places, added: Arc::default(), now }
+        PoolSet { configured, places, added: Arc::default(), now, logins: Arc::default() }
     }
 
     /// All pools at this moment.
@@ -47,14 +49,25 @@ impl PoolSet {
         self.now.read().clone()
     }
 
+    /// Whether anything in this daemon still works as another user of Ceph, such as a backup or a download.
+    pub fn has_other_ceph_user(&self, user: &str) -> bool {
+        self.logins.lock().iter().filter_map(Weak::upgrade).any(|access| access.user != user)
+    }
+
     /// Takes over which pools the cluster has for this node.
     pub fn follow(&self, ceph: Option<&CephAccess>, added: &[Pool]) {
         let Some(places) = &self.places else { return };
         let mut pools = Pools::clone(&self.configured);
-        for (access, pool) in
-            ceph.iter().flat_map(|access| access.pools.iter().map(move |pool| (*access, pool)))
-        {
-            pools.insert(pool.clone(), Arc::new(RbdStorage::new(pool.clone(), access.clone(), &places.ceph)));
+        if let Some(access) = ceph.cloned().map(Arc::new) {
+            for pool in &access.pools {
+                pools.insert(
+                    pool.clone(),
+                    Arc::new(RbdStorage::new(pool.clone(), access.clone(), &places.ceph)),
+                );
+            }
+            let mut logins = self.logins.lock();
+            logins.retain(|login| login.strong_count() > 0);
+            logins.push(Arc::downgrade(&access));
         }
         let mut drivers = self.added.lock();
         drivers.retain(|uid, _| added.iter().any(|pool| pool.meta.uid == *uid));
@@ -73,5 +86,38 @@ fn driver(pool: &Pool, places: &HostPlaces) -> Arc<dyn StorageDriver> {
         PoolKind::Directory => Arc::new(DirectoryStorage::new(name, path.into())),
         PoolKind::LocalDirectory => Arc::new(DirectoryStorage::local(name, path.into(), own)),
         PoolKind::LvmThin => Arc::new(ThinStorage::new(name, path, own)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_identity::Secret;
+
+    use super::*;
+
+    #[test]
+    fn an_earlier_user_of_ceph_counts_until_its_work_has_ended() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path();
+        let places = HostPlaces { ceph: Places::of(path, path), local: path.to_owned() };
+        let pools = PoolSet::new(Pools::new(), Some(places));
+        let vms: Name = "vms".parse().expect("a name");
+        let access = |user: &str| CephAccess {
+            fsid: Uid::from_random(1),
+            own: true,
+            monitors: Vec::new(),
+            address: None,
+            restart: None,
+            user: user.to_owned(),
+            key: Secret::new("a key"),
+            admin: None,
+            pools: [vms.clone()].into(),
+        };
+        pools.follow(Some(&access("old")), &[]);
+        let of_a_backup = pools.now()[&vms].clone();
+        pools.follow(Some(&access("new")), &[]);
+        assert!(pools.has_other_ceph_user("new"));
+        drop(of_a_backup);
+        assert!(!pools.has_other_ceph_user("new"));
     }
 }

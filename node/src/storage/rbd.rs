@@ -39,7 +39,7 @@ const EXISTS: i32 = 17;
 #[derive(Clone, Debug)]
 pub struct RbdStorage {
     pool: Name,
-    access: CephAccess,
+    access: Arc<CephAccess>,
     places: Places,
     /// For files that must be unpacked or converted.
     staging: PathBuf,
@@ -48,7 +48,7 @@ pub struct RbdStorage {
 }
 
 impl RbdStorage {
-    pub fn new(pool: Name, access: CephAccess, places: &Places) -> Self {
+    pub fn new(pool: Name, access: Arc<CephAccess>, places: &Places) -> Self {
         let staging = places.dir.join("staging");
         // If this fails, uploads report it.
         drop(std::fs::create_dir_all(&staging));
@@ -221,7 +221,7 @@ impl StorageDriver for RbdStorage {
 
     async fn attach(&self, volume: Uid) -> Result<DiskSource, StorageError> {
         self.known_size(volume).await?;
-        let CephAccess { fsid, monitors, user, .. } = self.access.clone();
+        let CephAccess { fsid, monitors, user, .. } = CephAccess::clone(&self.access);
         Ok(DiskSource::Rbd(RbdImage { name: self.image(volume), monitors, user, secret: fsid }))
     }
 
