@@ -1,6 +1,6 @@
 //! Takes snapshots of disks that a running guest uses. All disks of one request are copied as they are at one moment, or none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,6 +73,7 @@ impl LiveSnapshot {
         work: &Work,
     ) -> Vec<(Uid, Option<VolumeReport>)> {
         let taken = self.copy(&*hypervisor, &pools, work).await;
+        let mut with_leftovers = BTreeSet::new();
         if taken.is_err() {
             // A snapshot of only some of the disks is of no use.
             for volume in &self.volumes {
@@ -80,6 +81,7 @@ impl LiveSnapshot {
                     && let Err(error) = pool.delete_snapshot(volume.meta.uid, self.stored_name(volume)).await
                 {
                     tracing::warn!(volume = %volume.meta.name, %error, "an unfinished snapshot stays in the pool");
+                    with_leftovers.extend(error.pool_problem().map(|_| volume.meta.uid));
                 }
             }
         }
@@ -87,6 +89,12 @@ impl LiveSnapshot {
             let mut status = volume.status.clone();
             let outcome = match &taken {
                 Err(StorageError::Cancelled) => return (volume.meta.uid, None),
+                // If it were forgotten, the next snapshot of its name would be taken for done.
+                Err(error) if with_leftovers.contains(&volume.meta.uid) => {
+                    let mine = status.snapshots.iter_mut().filter(|one| one.name == self.name);
+                    mine.for_each(|one| one.deleting = true);
+                    Err(error.to_string())
+                }
                 Err(error) => {
                     status.snapshots.retain(|one| one.name != self.name);
                     Err(error.to_string())

@@ -239,6 +239,8 @@ pub(in crate::command) fn report(draft: &mut Draft<'_>, node: &Name, report: &Vo
     }
     status.snapshots.retain_mut(|snapshot| match done(&snapshot.name) {
         Some(seen) => {
+            // It has failed, and the pool may still have it.
+            snapshot.deleting |= seen.deleting && snapshot.of_running.is_some();
             snapshot.ready |= seen.ready;
             snapshot.of_running = snapshot.of_running.filter(|_| !snapshot.ready);
             snapshot.size_bytes = seen.size_bytes;

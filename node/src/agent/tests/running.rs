@@ -249,6 +249,32 @@ async fn snapshots_of_a_running_guest_are_whole_or_none() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failed_snapshot_is_deleted_when_its_pool_is_back() {
+    let lab = lab().await;
+    let stored = || {
+        let world = lab.leader.world();
+        world.volumes.values().map(|volume| lab.pool.snapshots(volume.meta.uid).len()).sum::<usize>()
+    };
+    lab.pool.faults(|faults| faults.snapshots_at_once = true);
+    lab.pool.faults(|faults| faults.copy = Duration::from_secs(4));
+    lab.ok(CreateVmSnapshot {
+        vm: name("a"),
+        snapshot: name("s"),
+        memory: false,
+        description: String::new(),
+    });
+    lab.pass(7.0).await;
+    lab.pool.faults(|faults| faults.unusable = Some("Ceph does not answer".to_owned()));
+    lab.pass(10.0).await;
+    lab.assert_task(TaskState::Failed);
+    assert_eq!(stored(), 1);
+    lab.pool.faults(|faults| faults.unusable = None);
+    lab.pass(20.0).await;
+    assert_eq!(stored(), 0);
+    assert!(lab.leader.world().volumes.values().all(|volume| volume.status.snapshots.is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_guest_continues_when_the_lease_lapses_during_its_snapshot() {
     let lab = lab().await;
     let state = || lab.hosts.guests_on(&name("hv1"))[0].state;
