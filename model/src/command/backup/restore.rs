@@ -12,6 +12,7 @@ use crate::backup::{BackupTask, Boot, RestoreMode, Verdict, Work};
 use crate::change::Collection;
 use crate::claim::{Mode, VolumePart};
 use crate::command::draft::Draft;
+use crate::command::storage::volume::note_firmware;
 use crate::command::storage::volume_checks::refuse_taken;
 use crate::command::storage::{replacement, worker};
 use crate::command::unconfirmed::refuse_held;
@@ -191,11 +192,14 @@ fn release(draft: &mut Draft<'_>, task: &Task) {
 
 pub(super) fn firmware_written(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, message: &str) {
     let vm = draft.world.vm_by_uid(task.subject.uid()).filter(|vm| !unfinished::is_undone(&draft.world, vm));
-    let (Some(vm), Work::Restore { boot, .. }) =
+    let (Some(vm), Work::Restore { boot, mode, .. }) =
         (vm.filter(|_| task.stage == Work::FIRMWARE_STAGE).cloned(), &job.work)
     else {
         return;
     };
+    if *mode == RestoreMode::NewVm {
+        note_firmware(draft, vm.uid(), None);
+    }
     match boot {
         Boot::No => return finish(draft, task, message),
         Boot::Instant => release(draft, task),

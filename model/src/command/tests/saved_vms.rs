@@ -5,7 +5,7 @@ use crate::command::{GuestFacts, ImportPlan, ImportRun, VmReport, VolumeReport};
 use crate::task::TaskState::{Failed, Running, Succeeded};
 use crate::task::{TaskFile, TaskKind, TaskState};
 use crate::testing::{Cluster, disk, name, spec};
-use crate::vm::{CloudInitResult, Disk, DiskBus, ObservedPhase, VmSpec};
+use crate::vm::{CloudInitResult, Disk, DiskBus, Firmware, ObservedPhase, VmSpec};
 use crate::volume::{Import, Imported, VolumePhase};
 use crate::{Command, Name, Uid};
 
@@ -151,6 +151,26 @@ fn a_damaged_or_abandoned_import_leaves_nothing() {
         let (state, message) = settle(&mut c, &task);
         assert!(state == Failed && message.contains(cause), "{message}");
         assert!(c.world.vms.is_empty() && c.world.volumes.is_empty());
+    }
+}
+
+#[test]
+fn only_a_complete_import_takes_over_the_firmware_of_an_undefined_vm() {
+    let uid = Uid::from_random(5);
+    for (crc32, end) in [("0000dead", Failed), ("0000abcd", Succeeded)] {
+        let mut c = Cluster::newest(&["hv1"]);
+        let old = VmSpec { firmware: Firmware::Uefi, disks: vec![disk("old", MIB)], ..spec() };
+        c.ok(RedefineVm { name: name("a"), spec: old, uid });
+        c.work_volumes();
+        c.ok(DeleteVm { name: name("a"), delete_volumes: false, expected_revision: 0 });
+        let task = begin(&mut c, import("0000abcd"));
+        assert_eq!(c.vm("b").uid(), uid);
+        c.ok(FirmwareArrived { task: task.clone(), file: "b.nvram".into() });
+        upload(&mut c, crc32);
+        c.ok(AdvanceTask { name: task.clone() });
+        assert!(c.world.volumes[&name("b-root")].status.firmware_of.is_empty(), "it would delete the state");
+        assert_eq!(settle(&mut c, &task).0, end);
+        assert_eq!(c.world.volumes[&name("old")].status.firmware_of.contains(&uid), end == Failed);
     }
 }
 

@@ -161,6 +161,10 @@ pub(in crate::command) fn begin(
         plan.uid.filter(|uid| world.vm_by_uid(*uid).is_none()).unwrap_or_else(|| draft.context.draw_uid());
     let files = make_volumes(draft, plan, uid, |_| false)?;
     define::define(draft, name, spec, Some(uid))?;
+    // The firmware state of an undefined VM with this uid stays its old disk's, until the new VM is complete.
+    for old_disk in world.volumes_with_firmware_of(uid) {
+        draft.put_volume(Volume::clone(old_disk));
+    }
     draft.put_vm(Vm {
         machine_type: known_machine(world, spec, &plan.machine_type),
         ..Vm::clone(&draft.world.vms[name])
@@ -348,6 +352,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
             adoption::complete(volume);
         });
     }
+    volume::note_firmware(draft, vm.uid(), None);
     draft.end_task(name, TaskState::Succeeded, "");
 }
 

@@ -51,12 +51,22 @@ pub(in crate::command) fn remove(draft: &mut Draft<'_>, task: &Task, vm: &Vm, wa
         let mut deleted = to_be_deleted(&draft.world, volume);
         let has_firmware =
             task.kind.backup().is_some() || task.kind.files().iter().any(|file| file.volume.is_none());
-        if has_firmware && vm.spec.firmware_disk().is_some_and(|disk| disk.volume == volume.meta.name) {
+        let is_first = vm.spec.firmware_disk().is_some_and(|disk| disk.volume == volume.meta.name);
+        if has_firmware && is_first && !is_beside_kept_firmware(&draft.world, vm, volume) {
             deleted.status.firmware_of.insert(vm.uid());
         }
         worker::change(draft, volume, |volume| *volume = deleted);
     }
     volumes.is_empty() && !waits && delete_vm(draft, vm)
+}
+
+/// Whether an undefined VM with the same uid has left its UEFI variables and its TPM state where this volume is.
+fn is_beside_kept_firmware(world: &World, vm: &Vm, volume: &Volume) -> bool {
+    world.volumes_with_firmware_of(vm.uid()).any(|old| {
+        old.status.phase != VolumePhase::Deleting
+            && old.spec.pool == volume.spec.pool
+            && old.spec.node == volume.spec.node
+    })
 }
 
 /// Removes the VM, and ends the task. Meanwhile, its message keeps the cause. `failure` is empty after a cancellation.
