@@ -235,6 +235,17 @@ def test_the_drive_of_cloud_init_comes_along(hosts: Cluster) -> None:
     pvc("vm remove a")
 
 
+def test_the_removal_of_a_cd_ends_no_copy_ahead(hosts: Cluster) -> None:
+    shutil.copy("other", "tools.iso")
+    conf("scsi0: lvm:disk", "ide2: local:iso/tools.iso,media=cdrom")
+    pvc("vm import a.conf --ahead")
+    refused("image remove a-cd1", "volume-unused")
+    assert sorted(found["meta"]["name"] for found in volumes()) == ["a-cd1", "a-root"]
+    pvc("vm import a.conf")
+    hosts.holds("a-root", "disk")
+    pvc("vm remove a")
+
+
 def test_one_map_for_many_vms(hosts: Cluster) -> None:
     conf("scsi0: fast:disk,size=8M", "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0,tag=10")
     conf("scsi0: fast:disk,size=8M", "net0: virtio=BC:24:11:00:00:02,bridge=vmbr0,tag=30", name="b")

@@ -298,7 +298,8 @@ async fn remove(cx: &mut Context<'_>, name: String, wait: Wait) -> Result<(), Fa
         return Err(failure.help(format!("pvc storage volume remove {name}")));
     }
     let status = volume.status.unwrap_or_default();
-    if status.phase() == VolumePhase::Creating && !status.task.is_empty() {
+    // The task of a VM's CD is the import or the restore of the whole VM.
+    if status.phase() == VolumePhase::Creating && !status.task.is_empty() && volume.used_by.is_empty() {
         let task = cx.call(CancelTaskRequest { name: status.task, request_id: request_id() }).await?;
         until_gone(cx, &name).await;
         return cx.done(&task, &name, format!("image {name} removed before it was complete"));
