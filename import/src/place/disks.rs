@@ -3,12 +3,15 @@
 use pvc_model::boot::BootKind;
 use pvc_model::name::NAME_LENGTH_MAX;
 use pvc_model::written::{clip, show_bytes};
-use pvc_proto::v1::{DiskBus, ImportVmRequest};
+use pvc_proto::v1::{DiskBus, Firmware, ImportVmRequest};
 
 use super::boot::BootOrder;
 use super::{Mapping, Placed, noted};
 use crate::files::Upload;
 use crate::machine::Disk;
+
+/// SeaBIOS has no memory for more. Which ones it leaves out depends on the order in which they answer.
+const BIOS_SATA_DRIVES_MAX: usize = 12;
 
 impl Placed {
     pub(super) fn add_disks(
@@ -42,6 +45,14 @@ impl Placed {
         }
         pools.refuse_unused("storage", &mut self.report);
         buses.refuse_unused("disk", &mut self.report);
+        let sata_drives = self.spec.disks.iter().filter(|disk| disk.bus() == DiskBus::Sata).count();
+        if self.spec.firmware() == Firmware::Bios && sata_drives > BIOS_SATA_DRIVES_MAX {
+            let detail = format!(
+                "the BIOS finds only {BIOS_SATA_DRIVES_MAX} of {sata_drives} SATA drives, and may miss the boot disk; \
+                 --bus DISK=scsi moves a data disk"
+            );
+            self.report.warn("boot order", detail);
+        }
     }
 
     fn bus_named(&mut self, name: &str) -> DiskBus {

@@ -279,3 +279,16 @@ fn a_hibernated_guest_loses_its_state() {
     let hibernated = example().edit("agent: 1", "vmstate: ceph:vm-7-state-suspend");
     reports(&hibernated.plan(), Dropped, &["suspended state"]);
 }
+
+#[test]
+fn more_sata_drives_than_a_bios_finds_are_named() {
+    for (count, is_named) in [(12, false), (13, true)] {
+        let lines: Vec<String> = (0..count).map(|number| format!("scsi{number}: lvm:disk{number}")).collect();
+        let mut source = Source::new("7.conf", lines.join("\n"));
+        for number in 0..count {
+            source = source.file(&format!("disk{number}.raw"), MIB);
+        }
+        let settings = source.plan().report.settings;
+        assert_eq!(settings.iter().any(|line| line.detail.contains("SATA drives")), is_named);
+    }
+}
