@@ -153,6 +153,8 @@ async fn get(
             Err(error) if matches!(error.exit(), Some(Exit::Code(RANGE_ERROR))) => {
                 return Ok(Outcome::Partial(NO_RANGES));
             }
+            // A signed address, to which a server has forwarded, expires.
+            Err(_) if offset > 0 && response.code == 403 => return Ok(Outcome::Partial(NO_RANGES)),
             Err(error) if !is_broken(&error, has_begun) || !has_grown && tries == TRIES => {
                 let why = error.tail().lines().find(|line| !line.starts_with(RESPONSE));
                 return Err(bad(format!("it can't be fetched: {}", why.unwrap_or(&error.to_string()))));

@@ -459,6 +459,14 @@ async fn a_download_outlasts_a_busy_server_and_one_without_ranges() {
     assert!(download("", &[cut(), status(404)]).await.is_err_and(|why| why.contains("404")));
 }
 
+#[tokio::test]
+async fn a_download_begins_again_when_its_address_has_expired() {
+    let disk = disk();
+    let cut = || beginning(&disk, MIB, TAGGED);
+    assert!(download("", &[cut(), status(403), beginning(&disk, 4 * MIB, TAGGED)]).await.unwrap() == disk);
+    assert!(download("", &[cut(), status(403), status(403)]).await.is_err_and(|why| why.contains("403")));
+}
+
 /// As `pvesm export` writes it.
 fn with_size(disk: &[u8]) -> Vec<u8> {
     [&(disk.len() as u64).to_le_bytes()[..], disk].concat()
