@@ -373,24 +373,35 @@ fn merged<D: Clone>(
     Ok(all.into_iter().map(|keyed| keyed.device).collect())
 }
 
+/// The present device with this key. If the key is new, the one that is the same device.
+fn former<'d, D>(present: &'d [Keyed<D>], key: &str, is_same: impl Fn(&D) -> bool) -> Option<&'d Keyed<D>> {
+    present.iter().find(|old| old.key == key).or_else(|| present.iter().find(|old| is_same(&old.device)))
+}
+
 /// The spec that the change asks for. `vm`: the VM as it is now.
 pub(super) fn spec(vm: &Vm, change: &Change) -> Result<VmSpec, Failure> {
     let Change { prior, planned, .. } = change;
-    // The default bus and model depend on `os`. After an import, or with another `os`, a device has others, and keeps them.
-    let stays_unset = |map: &str, key: &str, attribute: &str| {
-        prior[map][key][attribute].is_null() && planned[map][key][attribute].is_null()
-    };
+    // The default bus and model depend on `os`. After an import, or with another `os`, a device has others. It keeps them, also
+    // under a new key.
+    let stays_unset = |was: &Value, wanted: &Value| was.is_null() && wanted.is_null();
+    let old_disks = keyed_disks(vm, prior);
+    let old_nics = keyed_nics(vm, prior);
     let make_disk = |key: &str, wanted: &Value, present: Option<&Disk>| {
         let volume = volume_name(planned, key, wanted);
         let exists = present.is_some_and(|disk| disk.volume == volume);
         let disk: Disk = message(wanted, if exists { &OF_CREATION } else { &[] })?;
-        let kept = present.filter(|old| old.cdrom == disk.cdrom && stays_unset("disks", key, "bus"));
-        Ok(Disk { volume, bus: kept.map_or(disk.bus, |old| old.bus), ..disk })
+        let kept = former(&old_disks, key, |old| old.volume == volume).filter(|old| {
+            old.device.cdrom == disk.cdrom && stays_unset(&prior["disks"][&old.key]["bus"], &wanted["bus"])
+        });
+        Ok(Disk { volume, bus: kept.map_or(disk.bus, |old| old.device.bus), ..disk })
     };
-    let make_nic = |key: &str, wanted: &Value, present: Option<&Nic>| {
+    let make_nic = |key: &str, wanted: &Value, _: Option<&Nic>| {
         let mut nic = Nic { name: key.to_owned(), ..message(wanted, &[])? };
-        if let Some(old) = present.filter(|_| stays_unset("nics", key, "model")) {
-            nic.model.clone_from(&old.model);
+        let is_only_one = nic.mac.is_empty() && old_nics.len() == 1 && entries(&planned["nics"]).count() == 1;
+        let kept = former(&old_nics, key, |old| is_only_one || old.mac.eq_ignore_ascii_case(&nic.mac));
+        if let Some(old) = kept.filter(|old| stays_unset(&prior["nics"][&old.key]["model"], &wanted["model"]))
+        {
+            nic.model.clone_from(&old.device.model);
         }
         Ok(nic)
     };
@@ -490,6 +501,12 @@ mod tests {
         planned["nics"]["main"]["link_down"] = true.into();
         let kept = spec(&vm, &Change::new(prior.clone(), planned.clone())).unwrap();
         assert_eq!((kept.disks[0].bus, kept.nics[0].model.as_str()), (bus, "virtio"));
+
+        for nic in [json!({"mac": mac}), json!({"network": "lan"})] {
+            let renamed = json!({"disks": {"system": {"volume": "a-root"}}, "nics": {"front": nic}});
+            let kept = spec(&vm, &Change::new(prior.clone(), renamed)).unwrap();
+            assert_eq!((kept.disks[0].bus, kept.nics[0].model.as_str()), (bus, "virtio"));
+        }
 
         prior["disks"]["root"]["bus"] = "virtio".into();
         prior["nics"]["main"]["model"] = "virtio".into();
