@@ -283,6 +283,23 @@ def test_a_vm_stays_in_the_state_when_its_apply_fails_or_is_interrupted(start_cl
     assert pvc("vm list")["vms"] == volumes() == []
 
 
+def test_the_apply_after_an_untaint_does_what_the_creation_has_left_undone(start_cluster):
+    start_cluster("--hosts 1")
+    rules = 'rules = [{ name = "pg", direction = "in", protocol = "tcp", ports = [{ first = 99999 }], action = "accept" }]'
+    tofu = Tofu(HEADER + ONE_VM.replace('description = "lan"', f'description = "lan"\n {rules}'))
+    tofu.refuses("apply -auto-approve", "acl-ports")
+    tofu.run("untaint pvc_network.lan")
+    tofu.refuses("apply -auto-approve", "acl-ports")
+    tofu.edit("99999", "5432")
+
+    pvc("node flush hv1 --wait")
+    tofu.refuses("apply -auto-approve", "a-node-takes-vm")
+    pvc("node ready hv1")
+    tofu.run("untaint pvc_vm.a")
+    tofu.apply()
+    assert pvc("vm info a")["desired"] == "POWER_ON"
+
+
 def test_a_replacement_loses_no_data_that_the_plan_does_not_name(start_cluster):
     start_cluster("--hosts 1")
     make_image()

@@ -89,6 +89,8 @@ pub(super) trait Resource {
     /// Checks a creation or an update, and completes its plan. Without `api`, the provider's configuration is not known yet.
     async fn plan(&self, api: Option<&Api>, change: &mut Change) -> Result<(), Failure>;
 
+    /// After a failure, `planned` is stored as this has left it. So it has nothing that is yet to be done, or `tofu untaint` would
+    /// hide that for good.
     async fn create(&self, api: &Api, change: &mut Change) -> Result<(), Failure>;
 
     async fn update(&self, api: &Api, change: &mut Change) -> Result<(), Failure>;

@@ -88,7 +88,11 @@ impl Resource for Networks {
         };
         change.planned["id"] = api.call(request).await?.meta.unwrap_or_default().uid.into();
         change.is_created = true;
-        replace_rules(api, change).await
+        let wanted = Change::new(Value::Null, change.planned.clone());
+        change.planned["rules"] = Value::Null;
+        replace_rules(api, &wanted).await?;
+        change.planned = wanted.planned;
+        Ok(())
     }
 
     async fn update(&self, api: &Api, change: &mut Change) -> Result<(), Failure> {

@@ -570,8 +570,11 @@ impl Resource for Vms {
         let vm = api.call(request).await?;
         change.planned["id"] = vm.meta.clone().unwrap_or_default().uid.into();
         change.is_created = true;
+        let is_to_run = should_run(&change.planned);
+        let running = std::mem::replace(&mut change.planned["running"], false.into());
         await_volumes(api, &vm).await?;
-        set_power(api, &vm, should_run(&change.planned)).await?;
+        set_power(api, &vm, is_to_run).await?;
+        change.planned["running"] = running;
         await_guest(api, change).await
     }
 
