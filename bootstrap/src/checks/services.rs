@@ -24,8 +24,8 @@ struct Port {
 const PORTS: [Port; 3] = [
     Port { number: PORT, what: "pvcd", may: &["pvcd"], needed: true },
     Port { number: 16514, what: "live migration", may: &["libvirtd", "systemd", "virtproxyd"], needed: true },
-    // The steps stop Debian's own service of PowerDNS.
-    Port { number: 53, what: "DNS of client networks", may: &["pdns_server", "dnsmasq"], needed: false },
+    // The steps stop Debian's own service of PowerDNS. PVC's dnsmasq listens only on the bridges of client networks.
+    Port { number: 53, what: "DNS of client networks", may: &["pdns_server"], needed: false },
 ];
 
 /// Whether systemd can start libvirtd with a socket for other hosts.
@@ -154,5 +154,11 @@ tcp LISTEN 0 4096 10.0.0.11:7741 0.0.0.0:* users:(("pvcd",pid=2,fd=3))
         let levels: Vec<Level> = found.iter().map(|check| check.level).collect();
         assert_eq!(levels, [Level::Error, Level::Warning]);
         assert!(found[0].says.starts_with("java has port 7741") && found[1].says.starts_with("named"));
+    }
+
+    #[test]
+    fn a_dnsmasq_on_all_addresses_is_not_pvc_s() {
+        let found = found(r#"udp UNCONN 0 0 0.0.0.0:53 0.0.0.0:* users:(("dnsmasq",pid=3309,fd=4))"#);
+        assert!(found[0].level == Level::Warning && found[0].says.starts_with("dnsmasq has"), "{found:?}");
     }
 }
