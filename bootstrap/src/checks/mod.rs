@@ -107,6 +107,7 @@ pub async fn of_host(subject: &Subject<'_>) -> Vec<Check> {
     found.extend(services::libvirt().await);
     found.extend(services::python_pvc().await);
     found.push(services::frr());
+    found.extend(services::frr_settings());
     found.extend(network::foreign_firewalls().await);
     found
 }

@@ -7,10 +7,27 @@ use std::time::Duration;
 use super::{Check, Level};
 use crate::daemon_config::PORT;
 use crate::found::frr_state;
+use crate::found::services::FRR_MARK;
 use crate::tool;
 
 const LIMIT: Duration = Duration::from_secs(15);
 const UNITS: [&str; 2] = ["libvirtd.service", "libvirtd-tls.socket"];
+const FRR_CONFIG: &str = "/etc/frr/frr.conf";
+/// How the lines begin that Debian's file has, or that `vtysh` saves without any setting.
+const FRR_DEFAULTS: [&str; 12] = [
+    "#",
+    "!",
+    "log ",
+    "frr ",
+    "hostname ",
+    "domainname",
+    "service ",
+    "no ip forwarding",
+    "no ipv6 forwarding",
+    "line vty",
+    "exit",
+    "end",
+];
 
 /// A port that PVC needs, and the programs that may have it already.
 struct Port {
@@ -77,6 +94,21 @@ pub fn frr() -> Check {
         Some(true) => Check::ok(NAME, "it has BGP and BFD"),
         Some(false) => Check::new(NAME, Level::Todo, "BGP and BFD get enabled in /etc/frr/daemons"),
     }
+}
+
+/// pvcd replaces the file. FRRouting keeps the earlier settings until it restarts, so their loss would show only then.
+pub fn frr_settings() -> Option<Check> {
+    judge_frr_settings(&std::fs::read_to_string(FRR_CONFIG).ok()?)
+}
+
+fn judge_frr_settings(config: &str) -> Option<Check> {
+    if config.starts_with(FRR_MARK) {
+        return None;
+    }
+    let is_own = |line: &str| !line.is_empty() && !FRR_DEFAULTS.iter().any(|usual| line.starts_with(*usual));
+    let number = config.lines().map(str::trim).position(is_own)? + 1;
+    let says = format!("PVC replaces {FRR_CONFIG}, which has settings of yours from line {number} on");
+    Some(Check::new("FRRouting", Level::Warning, says).help("copy them to /etc/pvc/frr.conf.d/own.conf"))
 }
 
 /// Whether another program has a port of PVC.
@@ -154,6 +186,15 @@ tcp LISTEN 0 4096 10.0.0.11:7741 0.0.0.0:* users:(("pvcd",pid=2,fd=3))
         let levels: Vec<Level> = found.iter().map(|check| check.level).collect();
         assert_eq!(levels, [Level::Error, Level::Warning]);
         assert!(found[0].says.starts_with("java has port 7741") && found[1].says.starts_with("named"));
+    }
+
+    #[test]
+    fn own_settings_of_frrouting_are_a_warning() {
+        let debian = "# default to using syslog\n\nlog syslog informational\n";
+        assert_eq!(judge_frr_settings(debian), None);
+        let own = judge_frr_settings(&format!("{debian}ip route 10.77.0.0/24 10.0.0.1\n")).unwrap();
+        assert!(own.level == Level::Warning && own.says.ends_with("from line 4 on"), "{own:?}");
+        assert_eq!(judge_frr_settings(&format!("{FRR_MARK}\nrouter bgp 65500\n")), None);
     }
 
     #[test]

@@ -28,6 +28,8 @@ const LIBVIRT_TLS_PORT: u16 = 16514;
 const FRR_DAEMONS: &str = "/etc/frr/daemons";
 /// The copy of that file as it was before PVC, in the same directory. `pvc-bootstrap leave` restores it.
 pub(crate) const DAEMONS_BEFORE: &str = "daemons.before-pvc";
+/// The beginning of the `frr.conf` that pvcd writes.
+pub(crate) const FRR_MARK: &str = "! Written by pvcd;";
 const FRR_RUN: &str = "/run/frr";
 /// The FRRouting daemons that client networks need. FRRouting's package does not enable them.
 const WANTED: [&str; 2] = ["bgpd", "bfdd"];

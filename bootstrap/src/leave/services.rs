@@ -22,8 +22,6 @@ const SYSTEMCTL_LIMIT: Duration = Duration::from_secs(120);
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 const DAEMONS: [&str; 2] = ["pvcd.service", "pvc-guard.service"];
 const TLS_SOCKET: &str = "libvirtd-tls.socket";
-/// The beginning of the file that pvcd writes.
-const FRR_MARK: &str = "! Written by pvcd;";
 
 pub(super) async fn systemctl(args: &[&str]) -> anyhow::Result<String> {
     Ok(tool::run("systemctl", args, SYSTEMCTL_LIMIT).await?)
@@ -80,7 +78,7 @@ impl Frr {
     fn changed(folder: &Path) -> anyhow::Result<Vec<(PathBuf, Option<String>)>> {
         let read = |name: &str| durable_file::read_text_if_there(&folder.join(name));
         let mut found = Vec::new();
-        if read("frr.conf")?.is_some_and(|text| text.starts_with(FRR_MARK)) {
+        if read("frr.conf")?.is_some_and(|text| text.starts_with(setup::FRR_MARK)) {
             found.push((folder.join("frr.conf"), read("frr.conf.before-pvc")?));
         }
         if let (Some(now), Some(before)) = (read("daemons")?, read(setup::DAEMONS_BEFORE)?) {
