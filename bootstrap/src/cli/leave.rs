@@ -111,5 +111,5 @@ async fn refuse_in_use(leaver: &Leaver) -> anyhow::Result<()> {
             leaver.config.node
         );
     }
-    leaver.refuse_osds()
+    leaver.refuse_osds().await
 }
