@@ -162,7 +162,9 @@ pub(in crate::command) fn begin(
     let files = make_volumes(draft, plan, uid, |_| false)?;
     define::define(draft, name, spec, Some(uid))?;
     // The firmware state of an undefined VM with this uid stays its old disk's, until the new VM is complete.
-    for old_disk in world.volumes_with_firmware_of(uid) {
+    for old_disk in
+        world.volumes_with_firmware_of(uid).filter(|old| old.status.phase != VolumePhase::Deleting)
+    {
         draft.put_volume(Volume::clone(old_disk));
     }
     draft.put_vm(Vm {
