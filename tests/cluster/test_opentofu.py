@@ -284,7 +284,7 @@ def test_a_vm_stays_in_the_state_when_its_apply_fails_or_is_interrupted(start_cl
 
 
 def test_the_apply_after_an_untaint_does_what_the_creation_has_left_undone(start_cluster):
-    start_cluster("--hosts 1")
+    start_cluster("--hosts 3")
     rules = 'rules = [{ name = "pg", direction = "in", protocol = "tcp", ports = [{ first = 99999 }], action = "accept" }]'
     tofu = Tofu(HEADER + ONE_VM.replace('description = "lan"', f'description = "lan"\n {rules}'))
     tofu.refuses("apply -auto-approve", "acl-ports")
@@ -292,9 +292,10 @@ def test_the_apply_after_an_untaint_does_what_the_creation_has_left_undone(start
     tofu.refuses("apply -auto-approve", "acl-ports")
     tofu.edit("99999", "5432")
 
-    pvc("node flush hv1 --wait")
+    tofu.edit("vcpus  = 1", 'vcpus = 1\n node_limit = ["hv3"]')
+    pvc("node flush hv3 --wait")
     tofu.refuses("apply -auto-approve", "a-node-takes-vm")
-    pvc("node ready hv1")
+    pvc("node ready hv3")
     tofu.run("untaint pvc_vm.a")
     tofu.apply()
     assert pvc("vm info a")["desired"] == "POWER_ON"
