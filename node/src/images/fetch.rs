@@ -149,6 +149,9 @@ async fn get(
                 return Err(bad(format!("the server answered with the code {}", response.code)));
             }
             Ok(_) if !is_content => return Ok(Outcome::Forwarded(response.location)),
+            Ok(_) if response.code == 206 && offset == 0 && file_bytes.is_none() => {
+                return Err(bad("the server has sent a part of it, without its length"));
+            }
             Ok(_) if is_whole && (offset == 0 || may_join) => return Ok(Outcome::Complete),
             Err(error) if matches!(error.exit(), Some(Exit::Code(RANGE_ERROR))) => {
                 return Ok(Outcome::Partial(NO_RANGES));

@@ -311,6 +311,18 @@ async fn an_archive_does_not_give_the_disk_below_a_checkpoint() {
 }
 
 #[tokio::test]
+async fn an_ova_does_not_give_its_cd_for_its_disk() {
+    let directory = tempfile::tempdir().unwrap();
+    let names = ["db.ovf", "db.vmdk.000000000", "tools.iso"];
+    for name in names {
+        fs::write(directory.path().join(name), &disk()[..4096]).unwrap();
+    }
+    let pack = Cmd::new("tar").args(["-cf", "-"]).args(names).current_dir(directory.path());
+    let file = pack.run(Duration::from_secs(60)).await.unwrap().stdout;
+    assert!(import(vec![piece(&file, 0)]).await.1.is_err_and(|why| why.contains("pvc vm import")));
+}
+
+#[tokio::test]
 async fn an_archive_of_macos_has_one_disk() {
     let disk = disk();
     let directory = tempfile::tempdir().unwrap();
@@ -457,6 +469,17 @@ async fn a_download_outlasts_a_busy_server_and_one_without_ranges() {
     let without_ranges = [cut(), beginning(&disk, 10, TAGGED), beginning(&disk, 4 * MIB, TAGGED)];
     assert!(download("", &without_ranges).await.unwrap() == disk);
     assert!(download("", &[cut(), status(404)]).await.is_err_and(|why| why.contains("404")));
+}
+
+#[tokio::test]
+async fn a_part_of_unknown_length_is_no_download() {
+    let disk = disk();
+    let head = format!(
+        "HTTP/1.1 206 Partial\r\nContent-Range: bytes 0-{}/*\r\nContent-Length: {MIB}\r\n\r\n",
+        MIB - 1
+    );
+    let part = Response { head, body: &disk[..MIB] };
+    assert!(download("", &[part]).await.is_err_and(|why| why.contains("a part of it")));
 }
 
 #[tokio::test]

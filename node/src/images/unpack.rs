@@ -14,6 +14,7 @@ use crate::storage::stream::WHOLE_VOLUME;
 /// How the names of disks in archives end. Hyper-V's checkpoints count, because the disk below one is outdated.
 const DISKS: [&str; 11] =
     [".vmdk", ".qcow2", ".raw", ".img", ".vhd", ".vhdx", ".avhd", ".avhdx", ".vdi", ".iso", ".gz"];
+const NO_DISKS_OF_OVA: [&str; 5] = ["ovf", "mf", "cert", "nvram", "iso"];
 /// An OVA has one. Each costs a run of tar.
 const MANIFESTS_MAX: usize = 4;
 
@@ -46,8 +47,14 @@ pub(super) async fn archive(from: &Path) -> Result<Unpack, StorageError> {
     // macOS adds a file "._NAME" for each file.
     let files = names.lines().filter(|name| !name.starts_with("._") && !name.contains("/._"));
     let disks: Vec<&str> =
-        files.filter(|name| DISKS.iter().any(|end| name.to_lowercase().ends_with(end))).collect();
+        files.clone().filter(|name| DISKS.iter().any(|end| name.to_lowercase().ends_with(end))).collect();
+    // The disks of an OVA may have any names.
+    let may_have_other_disks = files.clone().any(|name| ending(name) == "ovf")
+        && files.clone().any(|name| !name.ends_with('/') && !NO_DISKS_OF_OVA.contains(&&*ending(name)));
     let disk = match disks.as_slice() {
+        [cd] if ending(cd) == "iso" && may_have_other_disks => {
+            return Err(bad("the archive has a VM with a CD; use `pvc vm import`, or unpack it"));
+        }
         [disk] => *disk,
         [] => return Err(bad("there is no disk in the archive")),
         several => {
