@@ -15,6 +15,13 @@ def test_a_port_that_a_firewall_rejects_or_drops_is_blocked(host):
     assert sorted(command("unshare", "--net", "sh", "-c", script, text=rules).split()) == [f"{host}:2", f"{host}:3"]
 
 
+def test_an_address_is_unused_although_the_kernel_remembers_its_last_holder():
+    link = "ip link add own up type veth peer name other && ip link set other up && ip address add 10.0.0.1/24 dev own"
+    stale = "ip neighbour add 10.0.0.250 dev own lladdr 52:54:00:00:00:01 nud stale"
+    script = f"{link} && {stale} && exec {PROGRAMS}/pvc-bootstrap unused 10.0.0.250"
+    assert command("unshare", "--net", "sh", "-c", script).split() == ["10.0.0.250"]
+
+
 @pytest.mark.long
 def test_a_disk_that_two_hosts_see_is_an_osd_of_one(start_cluster):
     site = start_cluster("--ceph")

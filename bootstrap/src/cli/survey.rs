@@ -95,6 +95,8 @@ impl SurveyArgs {
 /// Prints those of the addresses for which no neighbour answers.
 pub async fn unused(addresses: Vec<IpAddr>) -> anyhow::Result<()> {
     for address in &addresses {
+        // The kernel remembers an earlier holder, and would doubt that only after 5 s.
+        tool::ip(&["neighbour", "flush", "to", &address.to_string()]).await?;
         let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
         socket.send_to(&[], (*address, DISCARD_PORT))?;
     }
