@@ -81,7 +81,7 @@ impl LiveSnapshot {
                     && let Err(error) = pool.delete_snapshot(volume.meta.uid, self.stored_name(volume)).await
                 {
                     tracing::warn!(volume = %volume.meta.name, %error, "an unfinished snapshot stays in the pool");
-                    with_leftovers.extend(error.pool_problem().map(|_| volume.meta.uid));
+                    with_leftovers.insert(volume.meta.uid);
                 }
             }
         }

@@ -252,6 +252,10 @@ pub async fn work(
         Err(error) => {
             // A snapshot that can't be taken is given up: it is removed from the list, and the report says why.
             if let Step::Snapshot(wanted) = &step {
+                // The next snapshot of its name would take what is left for its own.
+                if let Err(error) = pool.delete_snapshot(uid, wanted.stored_name()).await {
+                    tracing::warn!(volume = %volume.meta.name, %error, "an unfinished snapshot may stay in the pool");
+                }
                 status.snapshots.retain(|one| one.name != wanted.name);
             }
             // After other errors the volume may have grown nevertheless, so the resize is repeated.
