@@ -66,11 +66,11 @@ pub(super) async fn check(site: &Site, text: &str) -> Result<(), String> {
     }
 }
 
-/// Writes the file atomically, with the owner that FRRouting needs. An existing file that is not PVC's is kept as a
-/// copy.
+/// Writes the file atomically, with the owner that FRRouting needs. The first file that is not PVC's is kept as a copy.
+/// A later one is what `vtysh` has saved of PVC's settings.
 pub(super) fn write(site: &Site, text: &str) -> io::Result<()> {
     let old = read(site)?;
-    if !old.is_empty() && !old.starts_with(MARK) {
+    if !old.is_empty() && !old.starts_with(MARK) && !site.frr_dir.join(BEFORE).exists() {
         put(&site.frr_dir, BEFORE, &old)?;
     }
     put(&site.frr_dir, FILE, text)
@@ -129,6 +129,18 @@ mod tests {
             frr_snippets_dir: dir.join("frr.conf.d"),
             program: dir.join("program"),
         }
+    }
+
+    #[test]
+    fn what_vtysh_saves_does_not_replace_the_copy_of_the_first_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let site = site(dir.path());
+        fs::create_dir(&site.frr_dir).unwrap();
+        for text in ["ip route 10.77.0.0/24 10.0.0.1\n", "frr version 8.4.4\nrouter bgp 65500\n"] {
+            fs::write(site.frr_dir.join(FILE), text).unwrap();
+            write(&site, MARK).unwrap();
+        }
+        assert!(fs::read_to_string(site.frr_dir.join(BEFORE)).unwrap().starts_with("ip route"));
     }
 
     #[test]
