@@ -260,7 +260,7 @@ fn describe_lost(repository: &Repository, id: Id, is_corrupt: bool) -> Result<Op
     match one(repository, id.to_hex().as_str()) {
         Ok(entry) => Ok(Some(Backup { damaged: !is_corrupt, ..entry.backup })),
         Err(Error::NoBackup(_)) => Ok(None),
-        Err(Error::Damaged(_)) => {
+        Err(Error::Damaged(_) | Error::Refused { .. }) => {
             Ok(Some(Backup { id: id.to_hex().to_string(), damaged: true, ..Backup::default() }))
         }
         Err(error) => Err(error),

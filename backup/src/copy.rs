@@ -142,6 +142,7 @@ fn copy(
     let known = copier.blobs.known();
     let mut in_target = Walk::new(known.index());
     let mut copied = Copied::default();
+    let mut refusal = None;
     for (number, entry) in backups.iter().enumerate() {
         let is_listed = present.contains(&Identity::of(entry));
         if is_listed && in_target.size(entry.snapshot.tree)?.is_some() {
@@ -163,6 +164,10 @@ fn copy(
                 }
                 continue;
             }
+            Err(error @ Error::Refused { .. }) => {
+                refusal = Some(error);
+                continue;
+            }
             result => result?,
         }
         copier.blobs.packer.flush()?;
@@ -173,7 +178,7 @@ fn copy(
         }
         copied.count += 1;
     }
-    Ok(Copied { stored_bytes: copier.blobs.packer.stored_bytes, ..copied })
+    refusal.map_or(Ok(Copied { stored_bytes: copier.blobs.packer.stored_bytes, ..copied }), Err)
 }
 
 impl Copied {
@@ -215,11 +220,11 @@ impl Copier {
             let read = move |chunk| {
                 known.seal(BlobType::Data, &source.with(|index| index.read(BlobType::Data, chunk))?)
             };
-            // A sealed chunk counts as stored, so those after a damaged one must be packed too.
+            // A sealed chunk counts as stored, so those after one that fails must be packed too.
             let mut failure = Ok(());
             for sealed in window::map(chunks, REQUESTS_AT_ONCE, read) {
                 match sealed {
-                    Err(damage @ Error::Damaged(_)) => failure = Err(damage),
+                    Err(error @ (Error::Damaged(_) | Error::Refused { .. })) => failure = Err(error),
                     sealed => drop(self.blobs.pack(sealed?)?),
                 }
             }

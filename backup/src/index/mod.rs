@@ -146,6 +146,9 @@ impl Index {
         let mut builder = Builder::default();
         let mut added = Vec::new();
         for (id, header) in self.unindexed()? {
+            if matches!(header, Err(Error::Refused { .. })) {
+                continue;
+            }
             builder.add(id, Vec::from_iter(header?));
             if builder.blobs() >= cache::SEGMENT_BLOBS_MAX {
                 added.push(std::mem::take(&mut builder).finish(None));

@@ -1,5 +1,8 @@
 //! Copies from one repository into another.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+
 use pvc_backup::Result;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_input::Input;
@@ -102,4 +105,20 @@ fn a_damaged_backup_is_named_and_not_listed_in_the_target() {
     assert!(error.contains(&format!("vm/web1@{}", &id[..8])), "{error}");
     let [copied] = &target.ids()[..] else { panic!("one backup is whole") };
     target.has(copied, &whole);
+}
+
+#[test]
+fn a_denied_pack_holds_back_only_its_own_backup() {
+    let mut source = Vault::new();
+    let target = Vault::new();
+    let oldest = Disk::new(1, MIB, &[(0, 4096)]);
+    let newest = Disk::new(3, MIB, &[(0, 4096)]);
+    for disk in [&oldest, &Disk::new(2, MIB, &[(0, MIB)]), &newest] {
+        source.store(disk, "");
+    }
+    std::fs::set_permissions(&source.files("data")[0], Permissions::from_mode(0o000)).unwrap();
+    target.run_unprivileged(Work::Copy(source.access.clone()));
+    let [first, second] = &target.ids()[..] else { panic!("two backups can be read: {:?}", target.ids()) };
+    target.has(first, &oldest);
+    target.has(second, &newest);
 }

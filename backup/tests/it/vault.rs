@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use prost::Message as _;
@@ -126,25 +126,34 @@ impl Vault {
         pvc_backup::run(&mut Channel { input: &mut [job].into_iter().chain(more), output: &mut output })
     }
 
-    /// Kills the job as soon as it has written or deleted something. False: it has ended before.
-    pub fn kill(&self, work: Work) -> bool {
+    /// Runs the job in a process. `wrapper`: the command that starts the program.
+    fn spawn(&self, wrapper: &[&str], work: Work) -> Child {
         let job = Job { access: Some(self.access.clone()), work: Some(work) };
         // A copy with nothing to write would wait for its approval for ever.
         let inputs = [Input::Job(job), Input::Approval(Approval::default())];
         let inputs = inputs.map(|input| JobInput { input: Some(input) }.encode_to_vec());
-        #[expect(clippy::disallowed_methods, reason = "the test kills it at a moment of its choice")]
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pvc-backup"));
-        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+        let words = [wrapper, &[env!("CARGO_BIN_EXE_pvc-backup")]].concat();
+        #[expect(clippy::disallowed_methods, reason = "a test kills it at a moment of its choice")]
+        let mut command = Command::new(words[0]);
+        let process = command.args(&words[1..]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+        let frames = inputs.map(|input| [&(input.len() as u32).to_be_bytes(), &input[..]].concat());
+        process.stdin.as_ref().unwrap().write_all(&frames.concat()).unwrap();
+        process
+    }
+
+    /// In a user namespace of its own, the permissions of files hold for root too.
+    pub fn run_unprivileged(&self, work: Work) {
+        let mut process = self.spawn(&["unshare", "--user"], work);
+        // `wait` would close it.
+        let _input = process.stdin.take();
+        process.wait().unwrap();
+    }
+
+    /// Kills the job as soon as it has written or deleted something. False: it has ended before.
+    pub fn kill(&self, work: Work) -> bool {
         let names = || ["index", "data"].map(|folder| files_in(&self.path().join(folder)));
         let before = names();
-        process
-            .stdin
-            .as_ref()
-            .unwrap()
-            .write_all(
-                &inputs.map(|input| [&(input.len() as u32).to_be_bytes(), &input[..]].concat()).concat(),
-            )
-            .unwrap();
+        let mut process = self.spawn(&[], work);
         while names() == before && process.try_wait().unwrap().is_none() {}
         process.kill().unwrap();
         !process.wait().unwrap().success()
