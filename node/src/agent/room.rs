@@ -2,7 +2,7 @@
 //! it also blocks the copy, which then can't be aborted, and the guest that waits for it.
 //!
 //! QEMU does not ask before it writes, so a copy must end while there is still room. A pool that does not answer ends none.
-//! Where the figures lag, a copy slows down as the pool fills. At full speed, it would have to end long before that.
+//! Ceph reports its free space late, so a copy into it is throttled as the pool fills. Otherwise it would be aborted with much room left.
 
 use std::collections::BTreeMap;
 use std::future::ready;

@@ -34,11 +34,11 @@ use super::{Space, StorageDriver, StorageError};
 
 /// The timeout of programs that work through a whole volume: 64 TiB at 10 MB/s.
 pub const WHOLE_VOLUME: Duration = Duration::from_secs(82 * 24 * 3600);
-/// So many copies at a time can't fill a pool whose figures do not show their writes yet.
+/// Ceph reports its free space late. The limits below keep this many concurrent copies from filling a pool meanwhile.
 const UNSEEN_COPIES: u64 = 4;
-/// What they write at this rate fits into the reserve.
+/// The lowest rate limit of a copy, per second. The pool's reserve covers it.
 const RATE_BYTES_MIN: u64 = 4 << 20;
-/// So does this much of each.
+/// The least that a copy may write between two readings of the free space. The pool's reserve covers it.
 const SHARE_BYTES_MIN: u64 = 128 << 20;
 
 /// How far a target is durably filled. It is stored beside the target.
@@ -123,7 +123,7 @@ impl Room {
         self.free_bytes.saturating_sub(self.reserved_bytes)
     }
 
-    /// What one copy may write until the figures are up to date again.
+    /// How many bytes one copy may write before it must read the free space again.
     fn share(&self) -> u64 {
         match self.lag.is_zero() {
             true => self.usable(),
@@ -131,9 +131,9 @@ impl Room {
         }
     }
 
-    /// The bytes per second for a copy that can't be told to wait for the figures. None: they are up to date.
+    /// The rate limit of a copy by QEMU, in bytes per second. None: the pool reports its free space without lag, and needs no limit.
     pub fn rate_bytes_max(&self) -> Option<u64> {
-        // It slows down only when the figures show its writes, and that shows late again.
+        // The lag counts twice: until the writes are reported, and until the lower rate is.
         let seconds = 2 * self.lag.as_secs();
         Some(self.free_bytes.checked_div(UNSEEN_COPIES * seconds)?.max(RATE_BYTES_MIN))
     }
