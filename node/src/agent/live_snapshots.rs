@@ -1,6 +1,6 @@
 //! Takes snapshots of disks that a running guest uses. All disks of one request are copied as they are at one moment, or none.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,42 +73,27 @@ impl LiveSnapshot {
         work: &Work,
     ) -> Vec<(Uid, Option<VolumeReport>)> {
         let taken = self.copy(&*hypervisor, &pools, work).await;
-        let mut with_leftovers = BTreeSet::new();
-        if taken.is_err() {
-            // A snapshot of only some of the disks is of no use.
-            for volume in &self.volumes {
-                if let Ok(pool) = attach::pool_of(&pools, volume)
-                    && let Err(error) = pool.delete_snapshot(volume.meta.uid, self.stored_name(volume)).await
-                {
-                    tracing::warn!(volume = %volume.meta.name, %error, "an unfinished snapshot stays in the pool");
-                    with_leftovers.insert(volume.meta.uid);
-                }
-            }
-        }
-        let report = |volume: &Volume| {
-            let mut status = volume.status.clone();
-            let outcome = match &taken {
-                Err(StorageError::Cancelled) => return (volume.meta.uid, None),
-                // If it were forgotten, the next snapshot of its name would be taken for done.
-                Err(error) if with_leftovers.contains(&volume.meta.uid) => {
-                    let mine = status.snapshots.iter_mut().filter(|one| one.name == self.name);
-                    mine.for_each(|one| one.deleting = true);
-                    Err(error.to_string())
-                }
-                Err(error) => {
-                    status.snapshots.retain(|one| one.name != self.name);
-                    Err(error.to_string())
-                }
+        let mut reports = Vec::new();
+        for volume in &self.volumes {
+            let uid = volume.meta.uid;
+            let report = match &taken {
                 Ok(taken) => {
-                    let size_bytes = taken[&volume.meta.uid].size_bytes;
+                    let size_bytes = taken[&uid].size_bytes;
+                    let mut status = volume.status.clone();
                     let mine = status.snapshots.iter_mut().filter(|one| one.name == self.name);
                     mine.for_each(|one| *one = VolumeSnapshot { ready: true, size_bytes, ..one.clone() });
-                    Ok(())
+                    Some(volumes::report(volume, status, Ok(())))
+                }
+                Err(error) => {
+                    // A snapshot of only some of the disks is of no use.
+                    let status = volumes::without_snapshot(&pools, volume, &self.name).await;
+                    let is_cancelled = matches!(error, StorageError::Cancelled);
+                    (!is_cancelled).then(|| volumes::report(volume, status, Err(error.to_string())))
                 }
             };
-            (volume.meta.uid, Some(volumes::report(volume, status, outcome)))
-        };
-        self.volumes.iter().map(report).collect()
+            reports.push((uid, report));
+        }
+        reports
     }
 
     fn of_volume<'v>(&self, volume: &'v Volume) -> Option<&'v VolumeSnapshot> {

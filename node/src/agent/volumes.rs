@@ -11,6 +11,7 @@ use pvc_model::{Name, Uid};
 
 use tokio_util::sync::CancellationToken;
 
+use super::attach::pool_of;
 use super::firmware;
 use super::link::WorkProgress;
 use super::view::NodeView;
@@ -250,13 +251,8 @@ pub async fn work(
         // The pool may come back. The work stays pending, and users see the reason for the delay.
         Err(error) if error.pool_problem().is_some() => Some(waiting(&volume, &error.to_string())),
         Err(error) => {
-            // A snapshot that can't be taken is given up: it is removed from the list, and the report says why.
             if let Step::Snapshot(wanted) = &step {
-                // The next snapshot of its name would take what is left for its own.
-                if let Err(error) = pool.delete_snapshot(uid, wanted.stored_name()).await {
-                    tracing::warn!(volume = %volume.meta.name, %error, "an unfinished snapshot may stay in the pool");
-                }
-                status.snapshots.retain(|one| one.name != wanted.name);
+                status = without_snapshot(&pools, &volume, &wanted.name).await;
             }
             // After other errors the volume may have grown nevertheless, so the resize is repeated.
             if matches!(step, Step::Resize) && error.is_lack_of_room() {
@@ -273,6 +269,23 @@ pub async fn work(
             Some(report(&volume, status, Err(error.to_string())))
         }
     }
+}
+
+/// Gives up a snapshot that could not be taken. If the pool can't delete what is left, it stays listed as being deleted: the next
+/// snapshot of its name would take that for its own.
+pub(super) async fn without_snapshot(pools: &Pools, volume: &Volume, snapshot: &Name) -> VolumeStatus {
+    let mut status = volume.status.clone();
+    let stored = stored_name(&status, snapshot);
+    let deleted = async { pool_of(pools, volume)?.delete_snapshot(volume.meta.uid, &stored).await };
+    match deleted.await {
+        Ok(()) => status.snapshots.retain(|one| one.name != *snapshot),
+        Err(error) => {
+            tracing::warn!(volume = %volume.meta.name, %error, "an unfinished snapshot stays in the pool");
+            let unfinished = status.snapshots.iter_mut().filter(|one| one.name == *snapshot);
+            unfinished.for_each(|one| one.deleting = true);
+        }
+    }
+    status
 }
 
 /// Progress goes to the task.
@@ -449,6 +462,7 @@ mod tests {
     use crate::agent::pool_checks::look;
     use crate::agent::tests::name;
     use crate::storage::directory::DirectoryStorage;
+    use crate::storage::fake::FakeStorage;
 
     fn root_disk() -> Volume {
         let time = Timestamp(0);
@@ -472,6 +486,27 @@ mod tests {
             first_uid: None,
         };
         Volume { meta, spec: VolumeSpec::new(name("shared"), 1 << 20), status }
+    }
+
+    #[tokio::test]
+    async fn a_failed_snapshot_stays_listed_until_the_pool_has_deleted_it() {
+        let pool = FakeStorage::new(name("shared"), 1 << 30);
+        let mut pools = Pools::new();
+        pools.insert(name("shared"), Arc::new(pool.clone()));
+        let pools = Arc::new(pools);
+        let mut volume = root_disk();
+        volume.status.worker = Some(name("hv1"));
+        volume.status.snapshots.push(VolumeSnapshot::new(name("s"), 0));
+        for (failures, expected) in [(1, vec![]), (2, vec![true])] {
+            pool.faults(|faults| faults.fail = failures);
+            let cancel = CancellationToken::new();
+            let report =
+                work(volume.clone(), Arc::default(), pools.clone(), Arc::default(), None, drop, cancel);
+            let status = report.await.expect("a report").status;
+            let deleting: Vec<bool> = status.snapshots.iter().map(|snapshot| snapshot.deleting).collect();
+            assert_eq!(deleting, expected, "after {failures} failed requests");
+            assert!(status.reason.contains("input/output error"), "{}", status.reason);
+        }
     }
 
     #[tokio::test]
