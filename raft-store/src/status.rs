@@ -46,6 +46,15 @@ pub struct MemberStatus {
     pub silent_for: Option<Duration>,
 }
 
+impl MemberStatus {
+    pub const SILENT_MAX: Duration = Duration::from_secs(2);
+
+    /// On the leader: whether it has answered so recently that it can take over.
+    pub fn answers(&self) -> bool {
+        self.silent_for.is_some_and(|silent| silent < Self::SILENT_MAX)
+    }
+}
+
 /// A problem that a person should know about.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Alarm {
@@ -118,6 +127,13 @@ impl Status {
             member.silent_for = None;
         }
         rest
+    }
+
+    /// On the leader: the eligible voter with the longest log, of the others that answer.
+    pub fn successor(&self, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+        let others = self.members.iter().filter(|known| known.voter && known.member.id != self.id);
+        let candidates = others.filter(|known| known.answers() && is_eligible(known.member.id));
+        candidates.max_by_key(|known| known.matched).map(|known| known.member.id)
     }
 
     /// Whether the store has stopped permanently. The process should then exit and be restarted.

@@ -1,5 +1,6 @@
 //! The leader's node name. The store identifies members by number, and users know nodes by name.
 
+use pvc_model::primary::votes;
 use pvc_model::{Name, Node, World};
 use raft_store::{MemberId, Store};
 
@@ -7,6 +8,13 @@ use raft_store::{MemberId, Store};
 pub fn leader_name(store: &Store, world: &World) -> Option<Name> {
     let leader = store.status().borrow().leader.as_ref()?.id;
     member_name(world, leader)
+}
+
+/// The member that takes over from a leader whose host is about to lose its power.
+pub fn next_leader(store: &Store, world: &World, is_eligible: impl Fn(&Node) -> bool) -> Option<MemberId> {
+    let is_healthy = |node: &Node| votes(node) && node.is_reachable() && !node.is_denied_lease();
+    let status = store.status().borrow().clone();
+    status.successor(|id| member_node(world, id).is_some_and(|node| is_healthy(node) && is_eligible(node)))
 }
 
 /// The node with this member id. The id 0 means that a node has none. Its address counts: Raft keeps the one at which it joined.

@@ -12,8 +12,6 @@ use raft_store::MemberStatus;
 use super::coordinator::Coordinator;
 use super::leader::member_name;
 
-/// A voter that has not answered for longer than this is away.
-const SILENT_MAX: std::time::Duration = std::time::Duration::from_secs(2);
 /// A voter may be behind by this many entries.
 const CLOSE_ENOUGH: u64 = 100;
 
@@ -71,8 +69,7 @@ impl Coordinator {
         let status = self.store().status().borrow().clone();
         let well = |member: &MemberStatus| {
             let behind = status.last_log.saturating_sub(member.matched.unwrap_or(0));
-            let heard = member.silent_for.is_some_and(|silent| silent < SILENT_MAX);
-            member.member.id == status.id || heard && behind <= CLOSE_ENOUGH
+            member.member.id == status.id || member.answers() && behind <= CLOSE_ENOUGH
         };
         let voters = status.members.iter().filter(|member| member.voter);
         let named = voters.filter_map(|member| Some((member_name(world, member.member.id)?, well(member))));

@@ -17,8 +17,6 @@ use crate::status;
 
 /// How long a new leader may take to be known.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(5);
-/// Leadership is not transferred to a voter that has not answered for longer than this.
-const SILENT_MAX: Duration = Duration::from_secs(2);
 const HEARD_AGAIN: Duration = Duration::from_millis(50);
 
 /// The new role of a node.
@@ -165,7 +163,7 @@ pub(super) async fn hand_over(shared: &Shared, to: Option<&Name>) -> Result<(), 
 /// The member to transfer leadership to. A new leader may not have heard from all members yet, so this waits
 /// a moment for them.
 async fn successor(store: &Store, to: Option<&Arc<Node>>) -> Result<MemberId, Status> {
-    let until = Instant::now() + SILENT_MAX;
+    let until = Instant::now() + MemberStatus::SILENT_MAX;
     loop {
         let status = store.status().borrow().clone();
         let chosen = match to {
@@ -190,7 +188,7 @@ fn id_of(node: &Node, status: &StoreStatus) -> Result<MemberId, Status> {
             let rejection = Rejection::precondition("leader-votes", subject, "it does not vote");
             Err(refuse(rejection.help(help)))
         }
-        Some(member) if id != status.id && !answers(member) => {
+        Some(member) if id != status.id && !member.answers() => {
             let detail = "it does not answer the leader, so it can't take over";
             let help = format!("pvc node info {}", node.meta.name);
             Err(refuse(Rejection::precondition("leader-answers", subject, detail).help(help)))
@@ -200,15 +198,10 @@ fn id_of(node: &Node, status: &StoreStatus) -> Result<MemberId, Status> {
 }
 
 fn furthest(status: &StoreStatus) -> Result<MemberId, Status> {
-    let others = status.members.iter().filter(|m| m.voter && m.member.id != status.id && answers(m));
-    others.max_by_key(|m| m.matched).map(|m| m.member.id).ok_or_else(|| {
+    status.successor(|_| true).ok_or_else(|| {
         let detail = "no other voter answers, so nobody can take over";
         refuse(Rejection::precondition("leader-answers", "cluster", detail).help("see `pvc cluster status`"))
     })
-}
-
-fn answers(member: &MemberStatus) -> bool {
-    member.silent_for.is_some_and(|silent| silent < SILENT_MAX)
 }
 
 /// The world on the leader. Fails on other coordinators, because only the leader knows who votes.

@@ -247,12 +247,7 @@ impl CoordinatorPart {
     /// Transfers leadership to another voter before this one stops, so that no election is needed.
     pub async fn hand_over(&self) {
         let store = self.core().store();
-        let next = {
-            let status = store.status();
-            let status = status.borrow();
-            let others = status.members.iter().filter(|m| m.voter && m.member.id != status.id);
-            others.max_by_key(|m| m.matched).map(|m| m.member.id)
-        };
+        let next = store.status().borrow().successor(|_| true);
         let (Some(next), true) = (next, self.core().leading().is_some()) else { return };
         let mut leading = self.core().leadership();
         if let Err(error) = store.transfer_leadership(next).await {

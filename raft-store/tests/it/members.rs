@@ -180,6 +180,19 @@ async fn leadership_is_handed_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dead_voter_is_no_successor_although_its_log_is_complete() {
+    let mut cluster = Cluster::of(3).await;
+    cluster.settle().await;
+    let leader = cluster.leader().await.0;
+    let followers: Vec<_> = (1..=3).filter(|id| *id != leader.options().me.id).collect();
+    cluster.crash(followers[1]).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let status = leader.status().borrow().clone();
+    assert_eq!(status.successor(|_| true), Some(followers[0]));
+    assert_eq!(status.successor(|id| id != followers[0]), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_voter_that_lost_its_disk_is_told_from_one_that_kept_it() {
     let mut cluster = Cluster::of(3).await;
     cluster.settle().await;

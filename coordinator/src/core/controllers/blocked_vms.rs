@@ -13,6 +13,7 @@ use pvc_model::{Command, Node, Uid, World};
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
+use super::super::leader::next_leader;
 use super::{ACTOR, Controller, Outcome, is_due, outcome_of};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -74,9 +75,7 @@ impl BlockedVms {
     fn successor(&self, world: &World) -> Option<u64> {
         let own = world.nodes.get(&self.coordinator.leader()?)?;
         let is_to_be_fenced = own.is_denied_lease() && pvc_model::fence::is_forced(world, own);
-        let mut voters =
-            world.nodes.values().filter(|node| is_to_be_fenced && pvc_model::primary::votes(node));
-        voters.find(|node| node.is_reachable() && !node.is_denied_lease()).map(|node| node.status.member_id)
+        is_to_be_fenced.then(|| next_leader(self.coordinator.store(), world, |_| true))?
     }
 }
 

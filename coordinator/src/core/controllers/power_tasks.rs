@@ -12,7 +12,6 @@ use pvc_model::bmc::{PowerChange, PowerOrder};
 use pvc_model::change::Collection;
 use pvc_model::command::{PowerReport, may_order_power};
 use pvc_model::fence::{BMC_CONTRADICTED, FencePhase, ProofKind, is_going_down, is_worked_on};
-use pvc_model::primary::votes;
 use pvc_model::task::Subject;
 use pvc_model::written::listed;
 use pvc_model::{Command, Name, Rejection, Timestamp, World};
@@ -20,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::super::coordinator::Coordinator;
+use super::super::leader::next_leader;
 use super::super::leader_context::LeaderContext;
 use super::super::power::{BmcAccess, PowerError, PowerState, Switched};
 use super::{ACTOR, Controller, Outcome};
@@ -169,9 +169,7 @@ impl Stage {
     fn successor(&self) -> Option<u64> {
         self.leader.leader().filter(|leader| *leader == self.node)?;
         let world = self.leader.world_for_power_cut(&self.node);
-        let mut voters = world.nodes.values().filter(|node| votes(node) && node.is_reachable());
-        let successor = voters.find(|node| !node.is_denied_lease() && !is_going_down(&world, node))?;
-        Some(successor.status.member_id)
+        next_leader(self.leader.store(), &world, |node| !is_going_down(&world, node))
     }
 
     /// Returns the BMC that has read the power as `to`.

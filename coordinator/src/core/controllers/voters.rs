@@ -75,14 +75,10 @@ impl Voters {
             !member.voter && node_of(member).is_some_and(wanted)
         });
         let changed = match to_come {
-            _ if going == status.id => {
-                let heard = |m: &&MemberStatus| m.silent_for.is_some_and(|silent| silent < SILENT);
-                let others = status.members.iter().filter(|m| m.voter && m.member.id != going).filter(heard);
-                match others.max_by_key(|member| member.matched) {
-                    Some(other) => store.transfer_leadership(other.member.id).await,
-                    None => return Some(Outcome::Settled),
-                }
-            }
+            _ if going == status.id => match status.successor(|_| true) {
+                Some(other) => store.transfer_leadership(other).await,
+                None => return Some(Outcome::Settled),
+            },
             Some(coming) => store.replace(going, coming.member.id).await,
             None => store.demote(going).await,
         };
