@@ -13,6 +13,8 @@ pub(super) mod volume;
 pub(super) mod volume_download;
 pub(super) mod volume_upload;
 
+use std::sync::Arc;
+
 use pvc_model::bmc::Sealed;
 use pvc_model::ceph::Ceph as StoredCeph;
 use pvc_model::{Command, Rejection, Uid, World};
@@ -243,9 +245,11 @@ impl Storage {
 
 impl From<CephError> for Status {
     fn from(error: CephError) -> Self {
-        match error {
+        let mut status = match error {
             CephError::Unreachable { .. } => crate::status::unreachable(SUBJECT, &error.to_string()),
             _ => refuse(Rejection::precondition("ceph-accepts", SUBJECT, error.to_string())),
-        }
+        };
+        status.set_source(Arc::new(error));
+        status
     }
 }

@@ -1,5 +1,6 @@
 //! Does the work of the tasks that replace OSDs, on the leader. The model decides each step.
 
+use std::error::Error as _;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 use super::{Storage, adoption, osds};
-use crate::core::ceph::OsdFacts;
+use crate::core::ceph::{CephError, OsdFacts};
 use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::services::shared::{Shared, refuse};
 use crate::status;
@@ -74,8 +75,11 @@ async fn step(storage: &Storage, name: &Name) -> Result<(), Status> {
 fn failure(status: &Status) -> OsdFact {
     let metadata = status.get_details_error_info().map(|info| info.metadata).unwrap_or_default();
     let detail = metadata.get("detail").map_or(status.message(), String::as_str);
+    // After a rotation, Ceph refuses the admin key until the leader has installed it.
+    let cause = status.source().and_then(|source| source.downcast_ref::<CephError>());
+    let is_denied = matches!(cause, Some(CephError::Denied { .. }));
     match metadata.get("help") {
-        _ if status.code() == Code::Unavailable => OsdFact::Unavailable(detail.to_owned()),
+        _ if status.code() == Code::Unavailable || is_denied => OsdFact::Unavailable(detail.to_owned()),
         Some(help) if !help.is_empty() => OsdFact::Failed(format!("{detail}; {help}")),
         _ => OsdFact::Failed(detail.to_owned()),
     }
@@ -187,6 +191,14 @@ mod tests {
             let old = osds::find(&ceph, 3).await.unwrap();
             assert_eq!(successor_of(old, "/dev/sdd", false).encrypt, encrypted, "{metadata}");
         }
+    }
+
+    #[test]
+    fn a_replacement_waits_while_the_keys_are_rotated() {
+        let denied = Status::from(CephError::Denied { user: "client.admin".to_owned() });
+        assert!(matches!(failure(&denied), OsdFact::Unavailable(_)));
+        let refused = Status::from(CephError::Refused { detail: "no".to_owned() });
+        assert!(matches!(failure(&refused), OsdFact::Failed(_)));
     }
 
     #[tokio::test(start_paused = true)]
