@@ -1,5 +1,6 @@
 //! Carries out the phases of a disk's move to another pool, and reports each.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use pvc_model::disk_move::{DiskMove, DiskMovePhase, DiskMoveReport, Location};
@@ -11,8 +12,8 @@ use super::link::WorkProgress;
 use super::room::{RoomWatch, Shortage};
 use super::{Agent, Deps, Done};
 use crate::hypervisor::{DiskMirror, HypervisorError, MirrorProgress};
-use crate::storage::DiskSource;
 use crate::storage::pools::Pools;
+use crate::storage::{DiskSource, StorageError};
 
 /// A cancellation waits for it.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,15 +22,12 @@ impl Agent {
     pub(super) fn spawn_disk_move(&mut self, vm: &Vm) {
         let (uid, deps, payload) = (vm.uid(), self.deps.clone(), self.payload.clone());
         let (disk_move, ceph) = (vm.disk_move.clone(), self.prepare_ceph(vm));
+        let pools = self.deps.pools.now();
         let watch = self.memories.entry(uid).or_default().room.clone();
         self.works.spawn(async move {
             let Some(disk_move) = disk_move else { return Done::Guest(uid, GuestDone::Other) };
             let (task, phase) = (disk_move.task.clone(), disk_move.phase);
-            // The cluster learns a new address under which Ceph sees this node in a moment.
-            let progress = match ceph.await {
-                Err(text) if phase == DiskMovePhase::Copying => Ok(Some((0, text))),
-                _ => advance(&deps, uid, &disk_move, &watch).await,
-            };
+            let progress = advance(&deps, &pools, ceph, uid, &disk_move, &watch).await;
             if let Ok(Some((percent, text))) = progress {
                 payload.lock().progress.insert(task.clone(), WorkProgress { task, percent, text });
                 return Done::Guest(uid, GuestDone::Other);
@@ -42,26 +40,39 @@ impl Agent {
 }
 
 /// Returns the percentage and what it waits for. None: the phase is complete.
+/// `ceph` gives libvirt the key of the user that `pools` have.
 async fn advance(
     deps: &Deps,
+    pools: &Arc<Pools>,
+    ceph: impl Future<Output = Result<(), String>>,
     guest: Uid,
     disk_move: &DiskMove,
     watch: &RoomWatch,
 ) -> Result<Option<(u8, String)>, String> {
     let rate_bytes_max = match disk_move.phase {
         DiskMovePhase::Copying => {
-            require_room(&deps.pools.now(), disk_move, watch).await.map_err(|error| error.to_string())?
+            require_room(pools, disk_move, watch).await.map_err(|error| error.to_string())?
         }
         _ => None,
     };
-    let from = source(deps, &disk_move.from).await?;
-    // The target's pool may be what has failed.
-    let to = match disk_move.phase {
-        DiskMovePhase::Aborting => from.clone(),
-        _ => source(deps, &disk_move.to).await?,
+    let is_copying = disk_move.phase == DiskMovePhase::Copying;
+    let mirror = match mirror(pools, disk_move, rate_bytes_max).await {
+        // QEMU waits for the pool too, and then continues.
+        Err(error) if is_copying && error.pool_problem().is_some() => {
+            return Ok(Some((0, error.to_string())));
+        }
+        mirror => mirror.map_err(|error| error.to_string())?,
     };
-    let mirror =
-        DiskMirror { task: disk_move.task.clone(), phase: disk_move.phase, from, to, rate_bytes_max };
+    // The pools may have taken long. Meanwhile Ceph's key may have been rotated, or a restarted libvirt has forgotten it.
+    if !Arc::ptr_eq(pools, &deps.pools.now()) {
+        return Ok(Some((0, String::new())));
+    }
+    // The cluster learns a new address under which Ceph sees this node in a moment.
+    if let Err(text) = ceph.await
+        && is_copying
+    {
+        return Ok(Some((0, text)));
+    }
     match deps.hypervisor.mirror_disk(guest, &mirror).await {
         Ok(MirrorProgress::Done) => Ok(None),
         Ok(MirrorProgress::Percent(percent)) => Ok(Some((percent, String::new()))),
@@ -96,9 +107,24 @@ async fn missing_bytes(pools: &Pools, disk_move: &DiskMove) -> Option<u64> {
     Some(held.saturating_sub(copied))
 }
 
-async fn source(deps: &Deps, at: &Location) -> Result<DiskSource, String> {
-    let pools = deps.pools.now();
-    let pool =
-        pools.get(&at.pool).ok_or_else(|| format!("pool {} is not configured on this node", at.pool))?;
-    pool.attach(at.uid).await.map_err(|error| error.to_string())
+async fn mirror(
+    pools: &Pools,
+    disk_move: &DiskMove,
+    rate_bytes_max: Option<u64>,
+) -> Result<DiskMirror, StorageError> {
+    let from = source(pools, &disk_move.from).await?;
+    // The target's pool may be what has failed.
+    let to = match disk_move.phase {
+        DiskMovePhase::Aborting => from.clone(),
+        _ => source(pools, &disk_move.to).await?,
+    };
+    Ok(DiskMirror { task: disk_move.task.clone(), phase: disk_move.phase, from, to, rate_bytes_max })
+}
+
+async fn source(pools: &Pools, at: &Location) -> Result<DiskSource, StorageError> {
+    let missing = || StorageError::PoolUnusable {
+        pool: at.pool.clone(),
+        detail: "it is not configured on this node".to_owned(),
+    };
+    pools.get(&at.pool).ok_or_else(missing)?.attach(at.uid).await
 }

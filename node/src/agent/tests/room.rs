@@ -89,6 +89,19 @@ async fn a_pool_that_does_not_tell_its_space_fails_no_move() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_move_waits_for_a_pool_that_does_not_answer() {
+    let (lab, fast) = lab().await;
+    move_until(&lab, Some(DiskMovePhase::Copying)).await;
+    fast.faults(|faults| faults.unusable = Some("Ceph does not answer".to_owned()));
+    lab.pass(30.0).await;
+    lab.assert_task(TaskState::Running);
+    fast.faults(|faults| faults.unusable = None);
+    stay_in(&lab, None);
+    lab.pass(10.0).await;
+    lab.assert_task(TaskState::Succeeded);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_pool_does_not_hold_up_the_switch() {
     let (lab, fast) = lab().await;
     move_until(&lab, Some(DiskMovePhase::Switching)).await;
