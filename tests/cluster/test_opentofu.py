@@ -536,3 +536,15 @@ def test_the_next_destroy_deletes_a_volume_that_a_failed_one_has_left(start_clus
     volume("modify a-scratch --protected off")
     tofu.run("destroy -auto-approve")
     assert [found["meta"]["name"] for found in volumes()] == ["a-root"]
+
+
+def test_imported_rules_keep_the_order_in_which_they_are_checked(start_cluster):
+    start_cluster("--hosts 1")
+    pvc("network add 7 -d lan -n lan.example -i 10.7.0.0/24 -g 10.7.0.1")
+    pvc("network acl add lan web --in --accept --order 20")
+    pvc("network acl add lan banned --in --from 192.0.2.0/24 --drop --order 10")
+    tofu = Tofu(HEADER + 'import {\n to = pvc_network.lan\n id = "lan"\n}\n')
+    tofu.run("plan -generate-config-out=lan.tf")
+    generated = Path("lan.tf").read_text()
+    assert generated.index('"banned"') < generated.index('"web"')
+    tofu.apply()

@@ -25,6 +25,18 @@ fn rules(state: &Value) -> Result<Vec<AclRule>, Failure> {
     state["rules"].as_array().into_iter().flatten().map(|rule| message(rule, &[])).collect()
 }
 
+/// The rules of each direction in the order in which they are checked. They stay in the places that their direction has, so that a list
+/// which the provider has written comes back unchanged.
+fn as_checked(stored: &[AclRule]) -> Vec<&AclRule> {
+    let mut sorted: Vec<&AclRule> = stored.iter().collect();
+    sorted.sort_by(|a, b| (a.order(), &a.name).cmp(&(b.order(), &b.name)));
+    let take_next = |place: &AclRule| {
+        let index = sorted.iter().position(|rule| rule.direction == place.direction)?;
+        Some(sorted.remove(index))
+    };
+    stored.iter().filter_map(take_next).collect()
+}
+
 async fn find(api: &Api, state: &Value) -> Result<Option<Network>, Failure> {
     let uid = text(&state["id"]);
     let network = api.get(GetNetworkRequest { name: name(state), consistency: 0 }).await?;
@@ -69,7 +81,8 @@ impl Resource for Networks {
 
     async fn read(&self, api: &Api, state: &Value) -> Result<Option<Value>, Failure> {
         let Some(network) = find(api, state).await? else { return Ok(None) };
-        let rules: Vec<Value> = network.acl.iter().map(|rule| shown(rule, Value::Null)).collect();
+        let rules: Vec<Value> =
+            as_checked(&network.acl).into_iter().map(|rule| shown(rule, Value::Null)).collect();
         let rules = (!rules.is_empty()).then_some(rules);
         let own = json!({ "id": network.meta.unwrap_or_default().uid, "vni": network.vni, "rules": rules });
         Ok(Some(shown(&network.spec.unwrap_or_default(), own)))
@@ -126,5 +139,30 @@ impl Resource for Networks {
             .await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_proto::v1::AclDirection;
+
+    use super::*;
+
+    #[test]
+    fn rules_are_read_in_the_order_in_which_they_are_checked() {
+        let rule = |name: &str, direction: AclDirection, order: u32| AclRule {
+            name: name.to_owned(),
+            direction: direction.into(),
+            order: Some(order),
+            ..AclRule::default()
+        };
+        let stored = [
+            rule("web", AclDirection::In, 20),
+            rule("mail", AclDirection::Out, 0),
+            rule("ssh", AclDirection::In, 20),
+            rule("banned", AclDirection::In, 10),
+        ];
+        let names: Vec<&str> = as_checked(&stored).into_iter().map(|rule| rule.name.as_str()).collect();
+        assert_eq!(names, ["banned", "mail", "ssh", "web"]);
     }
 }
