@@ -548,3 +548,17 @@ def test_imported_rules_keep_the_order_in_which_they_are_checked(start_cluster):
     generated = Path("lan.tf").read_text()
     assert generated.index('"banned"') < generated.index('"web"')
     tofu.apply()
+
+
+def test_the_apply_after_an_interrupted_shutdown_waits_for_it(start_cluster):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + ONE_VM.replace("shutdown_grace_seconds = 1", "shutdown_grace_seconds = 3600\n wait_seconds = 2"))
+    tofu.apply()
+    tofu.edit("vcpus  = 1", "vcpus = 1\n running = false")
+    with subprocess.Popen([TOFU, "apply", "-auto-approve"], env=tofu.environment, start_new_session=True) as apply:
+        wait_for("its shutdown", lambda: pvc("vm info a")["status"]["phase"] == "VM_PHASE_SHUTTING_DOWN")
+        os.killpg(apply.pid, signal.SIGINT)
+        assert apply.wait(60) == 1
+    tofu.refuses("apply -auto-approve", "waited 2 s for its shutdown")
+    pvc("vm stop a --yes")
+    tofu.apply()

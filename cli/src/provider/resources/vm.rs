@@ -299,11 +299,24 @@ async fn set_power(api: &Api, vm: &Vm, is_to_run: bool) -> Result<(), Failure> {
     }
 }
 
-/// Waits for `wait_for`, and until the guest has the changed devices and has released the disks that it has lost.
+/// A start or a shutdown goes on in the cluster after an interrupted apply, and `desired` then shows nothing that is left to do.
+/// None: the VM has reached that state.
+fn missing_power(vm: &Vm) -> Option<String> {
+    let status = vm.status.as_ref()?;
+    let step = if vm.desired() == Power::On { "its start" } else { "its shutdown" };
+    match status.phase() {
+        VmPhase::Stopped | VmPhase::Running | VmPhase::Migrating => None,
+        _ if status.reason.is_empty() => Some(step.to_owned()),
+        _ => Some(format!("{step}: {}", status.reason)),
+    }
+}
+
+/// Waits for `running` and `wait_for`, and until the guest has the changed devices and has released the disks that it has lost.
 async fn await_guest(api: &Api, change: &Change) -> Result<(), Failure> {
     let planned = &change.planned;
     let changes_devices = HOT_PLUGGED.iter().any(|attribute| change.changes(attribute));
     let plugs = change.is_update() && (changes_devices || change.changes(UNFINISHED));
+    let switches = change.is_update() && (change.changes("running") || change.changes(UNFINISHED));
     let wanted = if should_run(planned) { text(&planned["wait_for"]) } else { "" };
     let seconds = planned["wait_seconds"].as_u64().unwrap_or(WAIT_SECONDS_DEFAULT);
     let began = Instant::now();
@@ -330,13 +343,19 @@ async fn await_guest(api: &Api, change: &Change) -> Result<(), Failure> {
             _ => true,
         };
         let plugging = vm.status.as_ref().filter(|status| plugs && status.hot_plug_pending);
-        let missing = match (vm.leaving_disks.first(), plugging) {
-            (Some(disk), _) => format!("its guest to release volume {}", disk.volume),
-            (None, Some(status)) if status.reason.is_empty() => "the hot-plug".to_owned(),
-            (None, Some(status)) => format!("the hot-plug: {}", status.reason),
-            (None, None) if is_ready => return Ok(()),
-            (None, None) => wanted.to_owned(),
+        let power = missing_power(&vm).filter(|_| switches);
+        let has_failed = power.is_some() && vm.desired() == Power::On && !is_on(&vm);
+        let missing = match (power, vm.leaving_disks.first(), plugging) {
+            (Some(power), _, _) => power,
+            (None, Some(disk), _) => format!("its guest to release volume {}", disk.volume),
+            (None, None, Some(status)) if status.reason.is_empty() => "the hot-plug".to_owned(),
+            (None, None, Some(status)) => format!("the hot-plug: {}", status.reason),
+            (None, None, None) if is_ready => return Ok(()),
+            (None, None, None) => wanted.to_owned(),
         };
+        if has_failed {
+            return Err(failure(format!("the cluster has given up {missing}")));
+        }
         if began.elapsed() > Duration::from_secs(seconds) {
             return Err(failure(format!("waited {seconds} s for {missing}"))
                 .help(format!("pvc vm log {}", name(&vm))));
