@@ -562,3 +562,22 @@ def test_the_apply_after_an_interrupted_shutdown_waits_for_it(start_cluster):
     tofu.refuses("apply -auto-approve", "waited 2 s for its shutdown")
     pvc("vm stop a --yes")
     tofu.apply()
+
+
+def test_no_apply_succeeds_without_the_pool_and_the_size_of_a_disk(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    hosts.local("exec hv1 -- mkdir -p /var/lib/pvc/own")
+    pvc("storage pool add own --local-directory /var/lib/pvc/own")
+    wait_for("the pool", lambda: "own" in pvc("node info hv1")["status"]["storage"]["pools"])
+    data = 'resource "pvc_volume" "data" {\n name = "old"\n size = "2M"\n pool = "own"\n node = "hv1"\n}\n'
+    tofu = Tofu(HEADER + ONE_VM + data)
+    tofu.edit("disks = { ", 'running = false\n disks = { more = { volume = pvc_volume.data.name, pool = "shared" }, ')
+    tofu.refuses("apply -auto-approve", "disk-pool-fixed")
+    tofu.edit(', pool = "shared"', "")
+    tofu.apply()
+
+    tofu.edit('"old"', '"new"')
+    tofu.edit('name = "new"\n size = "2M"', 'name = "new"')
+    tofu.edit("pvc_volume.data.name", 'pvc_volume.data.name, size = "8M"')
+    tofu.apply()
+    assert int(volume("info new")["spec"]["sizeBytes"]) == 8 * MIB

@@ -259,7 +259,7 @@ async fn change_settings(api: &Api, change: &Change) -> Result<(), Failure> {
             })
             .await?;
     }
-    vm_devices::grow_and_move(api, change).await?;
+    vm_devices::grow_and_move(api, &vm, change).await?;
     if let Some(request) = update_request(&present(api, &change.planned).await?, change)? {
         vm = api.call(request).await?;
     }
@@ -579,6 +579,7 @@ impl Resource for Vms {
     }
 
     async fn create(&self, api: &Api, change: &mut Change) -> Result<(), Failure> {
+        vm_devices::grow_and_move(api, &Vm::default(), change).await?;
         let request = CreateVmRequest {
             name: text(&change.planned["name"]).to_owned(),
             spec: Some(vm_devices::spec(&Vm::default(), change)?),

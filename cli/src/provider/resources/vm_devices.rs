@@ -420,11 +420,29 @@ pub(super) fn spec(vm: &Vm, change: &Change) -> Result<VmSpec, Failure> {
     })
 }
 
-pub(super) async fn grow_and_move(api: &Api, change: &Change) -> Result<(), Failure> {
+/// For the volumes that `vm` has, also if this apply has renamed them. The cluster refuses a volume that a disk gets from another pool
+/// than it names, except for the default pool. So that is refused here.
+pub(super) async fn grow_and_move(api: &Api, vm: &Vm, change: &Change) -> Result<(), Failure> {
     for (key, disk) in entries(&change.planned["disks"]) {
         let was = &change.prior["disks"][key];
-        if was["volume"] == disk["volume"] && (was["size"] != disk["size"] || was["pool"] != disk["pool"]) {
-            volume::grow_and_move(api, text(&disk["volume"]), disk).await?;
+        if ["volume", "size", "pool"].iter().all(|attribute| was[attribute] == disk[attribute]) {
+            continue;
+        }
+        let name = volume_name(&change.planned, key, disk);
+        if vm.spec.iter().flat_map(|spec| &spec.disks).any(|had| had.volume == name) {
+            volume::grow_and_move(api, &name, disk).await?;
+            continue;
+        }
+        let found = api.get(GetVolumeRequest { name: name.clone(), consistency: 0 }).await?;
+        let pool = text(&disk["pool"]);
+        if let Some(spec) = found.and_then(|volume| volume.spec)
+            && !pool.is_empty()
+            && !pool.eq_ignore_ascii_case(&spec.pool)
+        {
+            let detail = format!("it is in pool {}, and a new disk does not move it", spec.pool);
+            return Err(Failure::usage(format!("volume/{name}"), detail)
+                .rule("disk-pool-fixed")
+                .help(format!("pvc storage volume move {name} {pool}")));
         }
     }
     Ok(())
