@@ -2,11 +2,11 @@
 
 mod cloud_init;
 
-use pvc_model::command::GuestFacts;
+use pvc_model::command::{BUILD_END, GuestFacts};
 use pvc_model::drive::Drives;
 use pvc_model::machine::Wanted;
 use pvc_model::pci::{self, PciAddresses};
-use pvc_model::vm::Disk;
+use pvc_model::vm::{CloudInitResult, Disk};
 use pvc_model::{Vm, feature};
 
 use super::Settings;
@@ -46,13 +46,21 @@ impl FactsMemory {
             spec_generation: vm.spec_generation,
             pci_addresses: self.addresses(view, vm, guest).unwrap_or_default(),
             drives: self.drives(view, vm),
-            cloud_init: is_awaited.then(|| self.cloud_init.read(&settings.console_log(vm.uid()))).flatten(),
+            cloud_init: is_awaited.then(|| self.cloud_init_result(settings, vm)).flatten(),
         };
         if facts.added_to(vm).is_some() {
             return Some(facts);
         }
         self.pci = None;
         None
+    }
+
+    /// A failure is reported at once, because the guest may print its last line on another node. In the build of an image, only the
+    /// script decides.
+    fn cloud_init_result(&mut self, settings: &Settings, vm: &Vm) -> Option<CloudInitResult> {
+        let is_build = vm.spec.cloud_init.as_ref().is_some_and(|given| given.user_data.contains(BUILD_END));
+        let result = self.cloud_init.read(&settings.console_log(vm.uid()));
+        result.or_else(|| self.cloud_init.early_failure().filter(|_| !is_build))
     }
 
     fn drives(&self, view: &NodeView, vm: &Vm) -> Drives {

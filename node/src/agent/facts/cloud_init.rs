@@ -47,6 +47,11 @@ impl Watch {
         self.result.clone()
     }
 
+    /// A failure before cloud-init has ended.
+    pub fn early_failure(&self) -> Option<CloudInitResult> {
+        self.failure.clone().map(CloudInitResult::Failed)
+    }
+
     fn take(&mut self, bytes: &[u8]) {
         for byte in bytes {
             if *byte == b'\n' {

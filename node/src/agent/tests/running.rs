@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pvc_model::command::Command::*;
-use pvc_model::command::SpecPatch;
+use pvc_model::command::{BUILD_END, SpecPatch};
 use pvc_model::feature::OURS;
 use pvc_model::network::Attachment;
 use pvc_model::phase::VmPhase;
@@ -388,4 +388,20 @@ async fn a_new_instance_gets_the_result_of_its_own_run_of_cloud_init() {
     print(END);
     lab.pass(30.0).await;
     assert_eq!(lab.vm("a").cloud_init_result, Some(CloudInitResult::Succeeded));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_of_cloud_init_is_stored_before_its_end_except_in_a_build() {
+    for (user_data, is_stored) in [(String::new(), true), (format!("#!/bin/sh\necho {BUILD_END}0"), false)] {
+        let lab = Lab::of(&["hv1"]).await;
+        lab.ok(RaiseLevel { leader: OURS });
+        let cloud_init = Some(CloudInit { user_data, ..CloudInit::default() });
+        lab.ok(CreateVm { name: name("a"), spec: VmSpec { cloud_init, ..spec() } });
+        lab.ok(StartVm { name: name("a"), node: Some(name("hv1")) });
+        lab.pass(5.0).await;
+        let log = lab.firmware[0].path().join(format!("{}.log", lab.vm("a").uid()));
+        std::fs::write(&log, "[WARNING]: Running module write-files failed\n").expect("it is written");
+        lab.pass(30.0).await;
+        assert_eq!(matches!(lab.vm("a").cloud_init_result, Some(CloudInitResult::Failed(_))), is_stored);
+    }
 }
