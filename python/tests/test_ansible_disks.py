@@ -1,4 +1,4 @@
-"""What the Ansible collection sends for the disks of an existing VM."""
+"""What the Ansible collection sends for the disks and NICs of an existing VM."""
 
 from types import SimpleNamespace
 
@@ -33,3 +33,17 @@ def test_a_disk_keeps_the_bus_that_the_task_leaves_out(given, sent):
     vm = {"meta": {"name": "db"}, "spec": {"disks": [{"volume": "100", "bus": "DISK_BUS_SATA"}]}}
     api.Api(SimpleNamespace(call=call)).update_vm(vm, {"disks": [given]}, validate_only=False)
     assert requests[-1]["changedSpec"] == {"disks": [sent]}
+
+
+def test_a_nic_keeps_the_model_that_the_task_leaves_out():
+    requests = []
+
+    def call(method, path, request=None):
+        requests.append(request)
+        paired = {"spec": {"nics": [{"mac": "new"}, {"mac": "b"}, {"mac": "a"}]}}
+        return {"components": {"schemas": SCHEMAS}} if (method, path) == ("GET", "openapi.json") else paired
+
+    vm = {"meta": {"name": "db"}, "spec": {"nics": [{"mac": "a", "model": "e1000"}, {"mac": "b", "model": "vmxnet3"}]}}
+    nics = [{"network": "new"}, {"network": "dmz"}, {"network": "lan", "model": "virtio"}]
+    api.Api(SimpleNamespace(call=call)).update_vm(vm, {"nics": nics}, validate_only=False)
+    assert [nic.get("model") for nic in requests[-1]["changedSpec"]["nics"]] == [None, "vmxnet3", "virtio"]

@@ -52,12 +52,23 @@ class Api:
 
     def update_vm(self, vm: Vm, spec: dict[str, Any], *, validate_only: bool) -> Vm:
         """Sets the fields that `spec` gives. A preview is refused if `vm` is out of date, so that the two can be compared."""
+        nics = spec.get("nics")
+        if isinstance(nics, list) and vm["spec"]["nics"] and any(isinstance(nic, dict) and "model" not in nic for nic in nics):
+            # A NIC keeps its model. Only the cluster knows which present NIC an entry stands for.
+            kept = {nic["mac"]: {"model": nic["model"]} for nic in vm["spec"]["nics"]}
+            future = self._patch_vm(vm, spec, validate_only=True, is_guarded=False)["spec"]["nics"]
+            spec = {**spec, "nics": [{**kept.get(then["mac"], {}), **nic} for nic, then in zip(nics, future)]}
+        return self._patch_vm(vm, spec, validate_only=validate_only, is_guarded=validate_only)
+
+    def _patch_vm(self, vm: Vm, spec: dict[str, Any], *, validate_only: bool, is_guarded: bool) -> Vm:
         mask = self._schema.mask(spec, vm["spec"])
         if not mask:
             return vm
         request: dict[str, Any] = {"changedSpec": self._schema.write_spec(_with_buses(spec, vm)), "updateMask": ",".join(mask)}
         if validate_only:
-            request.update(validateOnly=True, expectedRevision=vm["meta"]["revision"])
+            request["validateOnly"] = True
+        if is_guarded:
+            request["expectedRevision"] = vm["meta"]["revision"]
         return self._schema.read_vm(self._call("PATCH", _path("vms", vm["meta"]["name"]), request))
 
     def delete_vm(self, name: str, *, delete_volumes: bool) -> Task:

@@ -39,7 +39,8 @@ options:
       - Fields of the API's C(VmSpec), such as C(vcpus), C(memory_mib), C(disks), C(nics), C(tags) and C(cloud_init). An unknown one is
         refused.
       - Fields that are not given stay as they are, also inside C(boot), C(cloud_init) and C(restart). C(null) resets a field.
-      - A list or a map replaces the present one. NICs keep their MACs and disks their buses. A disk that is left out keeps its volume.
+      - A list or a map replaces the present one. NICs keep their MACs and models, and disks their buses.
+        A disk that is left out keeps its volume.
       - A new VM gets the defaults of C(pvc vm create). Without I(spec), the VM must exist.
     type: dict
   wait_for:
