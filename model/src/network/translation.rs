@@ -2,7 +2,7 @@
 //! there, without a router that knows their subnet. The primary translates. IPv6 is always routed.
 
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use crate::name::Name;
 
@@ -59,6 +59,12 @@ impl Translation {
     pub fn held(&self) -> impl Iterator<Item = Ipv4Addr> {
         let forwards = self.forwards.iter().filter_map(|forward| forward.address);
         self.addresses.iter().map(|one| one.address).chain(forwards)
+    }
+
+    /// Whether a port forward or an external IP leads to this address of a guest.
+    pub fn leads_to(&self, address: IpAddr) -> bool {
+        let forwards = self.forwards.iter().map(|forward| forward.to);
+        self.addresses.iter().map(|one| one.to).chain(forwards).any(|to| IpAddr::V4(to) == address)
     }
 }
 

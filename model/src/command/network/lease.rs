@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::mac::Mac;
 use crate::name::Name;
 use crate::network::lease::{AddressLease, LeaseReport};
-use crate::network::{Network, Reservation, Vni, addresses, names};
+use crate::network::{DhcpRange, Network, Reservation, Vni, addresses, names};
 use crate::rejection::{Rejection, RejectionKind};
 use crate::time::Timestamp;
 use crate::world::World;
@@ -70,12 +70,12 @@ fn end(draft: &mut Draft<'_>, name: &Name) {
     let Some(lease) = draft.world.leases.get(name).cloned() else { return };
     let now = draft.context.now;
     if lease.expires > now.plus_seconds(CLOCK_SKEW_SECONDS) {
-        if !is_protected(&draft.world, &lease) && !is_in_snapshot(&draft.world, &lease) {
+        if !is_protected(&draft.world, &lease) && !outlasts_release(&draft.world, &lease) {
             draft.delete(Collection::Leases, name);
         }
         return;
     }
-    match dependent_after_expiry(&draft.world, &lease).map(|found| found.range.lease_seconds) {
+    match renewed_in(&draft.world, &lease).map(|range| range.lease_seconds) {
         Some(seconds) => {
             let mut renewed = AddressLease::clone(&lease);
             renewed.expires = now.plus_seconds(u64::from(seconds));
@@ -84,6 +84,32 @@ fn end(draft: &mut Draft<'_>, name: &Name) {
         }
         None => draft.delete(Collection::Leases, name),
     }
+}
+
+/// The lease's range, if only the lease keeps other VMs from an address that a port forward or an external IP leads to.
+fn forwarded_in<'w>(world: &'w World, lease: &AddressLease) -> Option<&'w DhcpRange> {
+    let managed = world.networks.get(&lease.network.name())?.managed()?;
+    let range = managed.ipv4.as_ref()?.dhcp.as_ref()?;
+    let is_forwarded = managed.translation.leads_to(lease.address)
+        && (range.first..=range.last).contains(&lease.address)
+        && !managed.reservations.iter().flat_map(Reservation::addresses).any(|one| one == lease.address);
+    is_forwarded.then_some(range)
+}
+
+/// The lease's range, if the cluster renews the lease when it expires.
+fn renewed_in<'w>(world: &'w World, lease: &AddressLease) -> Option<&'w DhcpRange> {
+    dependent_after_expiry(world, lease).map(|found| found.range).or_else(|| forwarded_in(world, lease))
+}
+
+fn outlasts_release(world: &World, lease: &AddressLease) -> bool {
+    is_in_snapshot(world, lease) || forwarded_in(world, lease).is_some()
+}
+
+/// Whether the lease's NIC is gone, and something outside still leads to its address. A reservation may take that address.
+pub(super) fn awaits_successor(world: &World, lease: &AddressLease) -> bool {
+    let managed = world.networks.get(&lease.network.name()).and_then(|network| network.managed());
+    managed.is_some_and(|managed| managed.translation.leads_to(lease.address))
+        && lease.mac.is_some_and(|mac| addresses::vm_with_nic(world, lease.network, mac).is_none())
 }
 
 /// Whether the DHCP server may neither end the lease early nor move it to another NIC. Any guest can release or renew an IPv6 address
@@ -126,13 +152,13 @@ fn take(draft: &mut Draft<'_>, report: &LeaseReport, counts: &mut BTreeMap<Vni, 
     draft.put(Object::Lease(AddressLease { hostname, ..AddressLease::of(meta, report) }));
 }
 
-/// dnsmasq knows one IPv4 lease of a NIC. If it got back one that a snapshot has kept, it would refuse to renew the present one.
+/// dnsmasq knows one IPv4 lease of a NIC. If it got back one that the cluster has kept, it would refuse to renew the present one.
 fn end_replaced(draft: &mut Draft<'_>, report: &LeaseReport) {
     if report.address.is_ipv6() {
         return;
     }
     let replaced = draft.world.leases_of_client(report.network, report.mac).filter(|other| {
-        other.address.is_ipv4() && other.address != report.address && is_in_snapshot(&draft.world, other)
+        other.address.is_ipv4() && other.address != report.address && outlasts_release(&draft.world, other)
     });
     let names = replaced.map(|other| other.meta.name.clone()).collect();
     forget(draft, names);
@@ -209,7 +235,7 @@ pub(in crate::command) fn prune_leases(draft: &mut Draft<'_>) {
     let now = draft.context.now;
     let over = |lease: &AddressLease| {
         now.millis_since(lease.expires) > KEPT_AFTER_SECONDS * 1000
-            && dependent_after_expiry(&draft.world, lease).is_none()
+            && renewed_in(&draft.world, lease).is_none()
     };
     let networks: BTreeMap<Vni, _> = draft.world.networks.values().map(|it| (it.vni, it)).collect();
     let stray = |lease: &AddressLease| {
@@ -219,7 +245,7 @@ pub(in crate::command) fn prune_leases(draft: &mut Draft<'_>) {
     forget(draft, useless.take(FORGOTTEN_AT_ONCE).map(|lease| lease.meta.name.clone()).collect());
 }
 
-/// Adds the deletion of the leases whose NICs these changes remove.
+/// Adds the deletion of the leases whose NICs these changes remove, unless something outside leads to them.
 pub(in crate::command) fn end_with_nics(world: &World, changes: Changes, context: &mut Context) -> Changes {
     let changed = changes.puts().iter().filter_map(|object| match object {
         Object::Vm(vm) => world.vms.get(&vm.meta.name).filter(|old| old.spec.nics != vm.spec.nics),
@@ -235,7 +261,18 @@ pub(in crate::command) fn end_with_nics(world: &World, changes: Changes, context
     let gone =
         nics.into_iter().filter(|(vni, mac)| addresses::vm_with_nic(&draft.world, *vni, *mac).is_none());
     let leases = gone.flat_map(|(vni, mac)| draft.world.leases_of_client(vni, Some(mac)));
-    let names = leases.take(FORGOTTEN_AT_ONCE).map(|lease| lease.meta.name.clone()).collect();
+    let mut names = Vec::new();
+    let mut kept = Vec::new();
+    for lease in leases.take(FORGOTTEN_AT_ONCE) {
+        if forwarded_in(&draft.world, lease).is_some() {
+            kept.push(AddressLease { hostname: None, ..AddressLease::clone(lease) });
+        } else {
+            names.push(lease.meta.name.clone());
+        }
+    }
+    for lease in kept {
+        draft.put(Object::Lease(lease));
+    }
     forget(&mut draft, names);
     draft.finish()
 }
@@ -246,13 +283,14 @@ pub(super) fn forget_all(draft: &mut Draft<'_>, vni: Vni) {
     forget(draft, of_it.map(|lease| lease.meta.name.clone()).collect());
 }
 
-/// Deletes the leases that are outside the network's new subnets, and the expired ones of reserved addresses.
+/// Deletes the leases that are outside the network's new subnets, and the unused ones of reserved addresses.
 pub(super) fn forget_stray(draft: &mut Draft<'_>, network: &Network) {
     let reservations = network.managed().into_iter().flat_map(|managed| &managed.reservations);
     let reserved: BTreeSet<IpAddr> = reservations.flat_map(Reservation::addresses).collect();
     let is_stray = |lease: &AddressLease| {
         !has_room_for(network, lease.address)
-            || lease.expires <= draft.context.now && reserved.contains(&lease.address)
+            || reserved.contains(&lease.address)
+                && (lease.expires <= draft.context.now || awaits_successor(&draft.world, lease))
     };
     let stray = draft.world.leases_of(network.vni).filter(|lease| is_stray(lease));
     forget(draft, stray.take(LEASES_OF_NETWORK_MAX).map(|lease| lease.meta.name.clone()).collect());

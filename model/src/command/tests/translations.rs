@@ -2,16 +2,23 @@
 
 use std::net::Ipv4Addr;
 
-use super::networks::{cluster as without_level, create, managed, network};
+use super::leases::{lease, lent, mac, report};
+use super::networks::{cluster as without_level, create, managed, network, vni};
 use crate::command::Command::{self, RaiseLevel, Report, UpdateCluster};
 use crate::command::NetworkCommand::*;
-use crate::command::{ClusterPatch, FloatingPatch};
+use crate::command::{ClusterPatch, Ending, FloatingPatch};
 use crate::feature::OURS;
 use crate::network::fabric::Peer;
+use crate::network::lease::AddressLease;
 use crate::network::translation::{Forward, OutsideAddress, Translation, Transport};
-use crate::network::{NetworkKind, NetworkSpec};
+use crate::network::{Attachment, NetworkKind, NetworkSpec, Reservation};
+use crate::nic::Nic;
 use crate::node::NodeFacts;
-use crate::testing::{Cluster, name};
+use crate::testing::{Cluster, name, spec};
+use crate::time::Timestamp;
+use crate::vm::VmSpec;
+
+const HOUR: u64 = 3600;
 
 /// A cluster whose nodes all know address translation, with network 1001 (lan) and 1002 (dmz).
 fn cluster() -> Cluster {
@@ -269,4 +276,71 @@ fn an_external_ip_is_no_address_that_a_node_has_reported() {
     facts.addresses = [v4("198.51.100.60").into()].into();
     cluster.tells_facts("hv2", facts);
     cluster.ok(forward("lan", "mail", "tcp 25 of 198.51.100.60 to 10.1.0.10 25"));
+}
+
+/// The VM "old" is off, and has leased 10.1.0.101.
+fn with_lease() -> Cluster {
+    let mut c = cluster();
+    let reason = "a test".into();
+    c.ok(Command::ElectPrimary { node: name("hv1"), epoch: 0, ending: Ending::Lapsed, reason });
+    let nic = Nic { mac: Some(mac(1)), ..Nic::new(Attachment::Network(vni(1001))) };
+    c.ok(Command::CreateVm { name: name("old"), spec: VmSpec { nics: vec![nic], ..spec() } });
+    lease_to_first_nic(&mut c, "10.1.0.101");
+    c
+}
+
+fn lease_to_first_nic(c: &mut Cluster, address: &str) {
+    let put = vec![lease(c, address, 1, HOUR)];
+    c.ok(report(1, put, vec![]));
+}
+
+fn end_of_lease() -> Command {
+    report(1, vec![], vec![AddressLease::name(vni(1001), v4("10.1.0.101").into())])
+}
+
+fn remove_old() -> Command {
+    Command::DeleteVm { name: name("old"), delete_volumes: false, expected_revision: 0 }
+}
+
+#[test]
+fn no_other_vm_leases_an_address_that_a_forward_leads_to() {
+    let mut c = with_lease();
+    c.ok(forward("lan", "ssh", "tcp 2222 to 10.1.0.101 22"));
+    c.ok(end_of_lease());
+    assert_eq!(lent(&c), ["10.1.0.101"], "released at a shutdown");
+    c.ok(remove_old());
+    c.now += 8 * HOUR * 1000;
+    c.ok(Command::Prune);
+    c.ok(end_of_lease());
+    let kept = c.world.leases_of(vni(1001)).next().expect("the lease");
+    assert!(kept.expires > Timestamp(c.now) && kept.hostname.is_none(), "{kept:?}");
+
+    c.ok(network(RemoveForward { network: name("lan"), forward: name("ssh"), expected_revision: 0 }));
+    c.ok(end_of_lease());
+    assert!(lent(&c).is_empty());
+}
+
+#[test]
+fn a_reservation_gives_an_external_ip_to_a_successor() {
+    let mut c = with_lease();
+    c.ok(address("lan", "198.51.100.50", "10.1.0.101"));
+    let reserve = || {
+        let reservation =
+            Reservation { mac: mac(2), ipv4: Some(v4("10.1.0.101")), ipv6: None, hostname: name("new") };
+        network(AddReservation { network: name("lan"), reservation, expected_revision: 0 })
+    };
+    assert_eq!(c.rule(reserve()), "address-taken");
+    c.ok(remove_old());
+    assert_eq!(lent(&c), ["10.1.0.101"]);
+    c.ok(reserve());
+    assert!(lent(&c).is_empty());
+}
+
+#[test]
+fn a_forwarded_lease_yields_to_a_newer_one_of_its_nic() {
+    let mut c = with_lease();
+    c.ok(forward("lan", "ssh", "tcp 2222 to 10.1.0.101 22"));
+    c.ok(end_of_lease());
+    lease_to_first_nic(&mut c, "10.1.0.102");
+    assert_eq!(lent(&c), ["10.1.0.102"]);
 }
