@@ -216,7 +216,7 @@ impl SupervisedProcess {
     fn log_tail(&self) -> String {
         let log = fs::read(self.log()).unwrap_or_default();
         let tail = &log[log.len().saturating_sub(LOG_TAIL_BYTES)..];
-        String::from_utf8_lossy(tail).trim().replace('\n', "; ")
+        String::from_utf8_lossy(tail).trim().replace('\n', " | ")
     }
 
     fn adopt(&mut self) -> bool {

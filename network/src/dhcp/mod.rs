@@ -31,7 +31,6 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pvc_model::Name;
 use pvc_model::network::host::{GatewayRole, HostPlan};
-use pvc_model::written::listed;
 use pvc_process::supervised::complaints;
 use tokio::sync::mpsc;
 
@@ -145,7 +144,7 @@ impl Reconciler for Dhcp {
     fn complaint(&self) -> String {
         let servers = complaints(self.servers.iter().map(|server| &server.process));
         let clients = self.table.lock().complaint().unwrap_or_default();
-        let ranges = listed(&self.full_ranges);
+        let ranges = crate::words::some(&self.full_ranges, "; ");
         [servers, clients, ranges]
             .into_iter()
             .chain(self.servers.iter().flat_map(|server| server.unserved.iter().cloned()))

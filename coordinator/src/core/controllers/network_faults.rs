@@ -15,8 +15,10 @@ use super::super::coordinator::Coordinator;
 use super::{ACTOR, Controller, Finding, Outcome, cluster_fault, fault_commands, outcome_of};
 
 const KIND: &str = "network-";
-/// The problems of these probes list ports, sessions or servers.
-const LISTING: [&str; 5] = ["nic", "carrier", "bgp", "fabric", "forwarders"];
+/// The problems of these parts list ports, sessions, servers or rules.
+const LISTING: [&str; 6] = ["nic", "carrier", "bgp", "fabric", "forwarders", "firewall"];
+/// These parts can have several problems at once. The details of each may have counters, or a program's last message.
+const DETAILED: [&str; 3] = ["dhcp", "dns", "links"];
 
 pub(super) struct NetworkFaults {
     coordinator: Coordinator,
@@ -65,7 +67,7 @@ fn commands(world: &World) -> Vec<Command> {
                 continue;
             }
             let help = format!("see `pvc node history {name}` and `pvc node log {name}`");
-            let listed = problem.split("; ").filter(|_| LISTING.contains(&part.as_str()));
+            let listed = announced_separately(part, problem);
             findings.push(
                 Finding::of_node(&format!("{KIND}{part}"), name, problem.clone(), help).affecting(listed),
             );
@@ -75,6 +77,17 @@ fn commands(world: &World) -> Vec<Command> {
     let mut commands = fault_commands(world, &kinds, findings);
     commands.extend(cluster_faults(world).into_iter().flatten());
     commands
+}
+
+fn announced_separately<'p>(part: &str, problems: &'p str) -> Vec<&'p str> {
+    let each = problems.split("; ");
+    if DETAILED.contains(&part) {
+        each.filter_map(|problem| problem.split(": ").next()?.split(" (").next()).collect()
+    } else if LISTING.contains(&part) {
+        each.collect()
+    } else {
+        Vec::new()
+    }
 }
 
 fn cluster_faults(world: &World) -> [Option<Command>; 3] {
@@ -146,5 +159,26 @@ mod tests {
         assert!(commands(&world).is_empty(), "it is said once");
         say(&mut world, &[]);
         assert!(matches!(&commands(&world)[..], [Command::ClearFault { .. }]));
+    }
+
+    #[test]
+    fn an_acknowledgement_hides_no_further_problem_of_dhcp() {
+        let mut world = World::default();
+        let name: Name = "hv1".parse().expect("a name");
+        run(&mut world, &Command::FoundNode { name, address: "192.0.2.1:7741".to_owned(), member_id: 1 });
+        let fault: Name = "network-dhcp.hv1".parse().expect("a name");
+        let mut is_new = |problems: &str| {
+            say(&mut world, &[("dhcp", problems)]);
+            for command in commands(&world) {
+                run(&mut world, &command);
+            }
+            let was_acknowledged = world.faults[&fault].acknowledged_by.is_some();
+            run(&mut world, &Command::AckFault { name: fault.clone() });
+            !was_acknowledged
+        };
+        assert!(is_new("range 1 is full"));
+        assert!(is_new("range 1 is full; range 2 is full"));
+        assert!(is_new("dhcp4 ended: process 7; range 1 is full"));
+        assert!(!is_new("dhcp4 ended: process 8; range 1 is full"));
     }
 }
