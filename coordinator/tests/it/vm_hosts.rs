@@ -103,6 +103,22 @@ async fn a_log_comes_from_where_the_vm_ran() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_followed_log_ends_when_the_vm_runs_elsewhere() {
+    let api = TestApi::open().await;
+    api.define("web1", &[]).await;
+    api.run("web1", "hv2").await;
+    let vms = api.vms().await;
+    let mut lines = vms.tail_vm_log(log("web1", 5, true)).await.expect("a log").into_inner();
+    next(&mut lines).await.expect("lines");
+    let stop = v1::StopVmRequest { name: "web1".into(), ..Default::default() };
+    vms.stop_vm(admin(stop)).await.expect("a task");
+    api.says("web1", ObservedPhase::Stopped, "").await;
+    api.run("web1", "hv1").await;
+    let end = next(&mut lines).await.expect_err("it ends");
+    assert_eq!((end.code(), rule(&end).as_str()), (Code::FailedPrecondition, "vm-stays"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_viewers_open_log_ends_when_strict_roles_are_turned_on() {
     let api = TestApi::open().await;
     let (_, leader) = api.cluster.leader().await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use prost::Message as _;
 use pvc_model::change::Collection;
 use pvc_model::phase::{VmPhase, vm_phase};
-use pvc_model::{Name, Rejection, Role, Vm, World};
+use pvc_model::{Name, Rejection, Role, Uid, Vm, World};
 use pvc_proto::convert::{FieldPath, ssh_keys};
 use pvc_proto::domain_xml;
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
@@ -123,6 +123,7 @@ pub(in crate::services) async fn log(
     let request = HostVmLogRequest { uid: vm.uid().to_string(), lines, follow };
     let stream = in_time(node, host.tail_vm_log(request)).await?;
     let chunks = until_cut_off(shared, relay(shared, node, stream), None);
+    let chunks = if follow { until_moved(shared, vm.uid(), node.clone(), chunks) } else { chunks };
     Ok(if is_viewer { until_strict_roles(shared, vm.subject(), chunks) } else { chunks })
 }
 
@@ -148,6 +149,37 @@ fn until_cut_off<T: Send + 'static>(
             end = forward => end,
         }
     })
+}
+
+/// Ends a log when its VM runs on another host, because no more would be written into it.
+fn until_moved(
+    shared: &Shared,
+    uid: Uid,
+    node: Name,
+    mut chunks: Answers<v1::LogChunk>,
+) -> Answers<v1::LogChunk> {
+    let core = shared.core.clone();
+    answers(&shared.closing, move |sink| async move {
+        let mut vms = core.changes_of(Collection::Vms);
+        loop {
+            refuse_moved(&core.world(), uid, &node).map_err(refuse)?;
+            let chunk = tokio::select! {
+                biased;
+                chunk = chunks.next() => chunk,
+                Ok(()) = vms.changed() => continue,
+            };
+            let Some(chunk) = chunk.transpose()? else { return Ok(()) };
+            sink.send(chunk).await?;
+        }
+    })
+}
+
+fn refuse_moved(world: &World, uid: Uid, node: &Name) -> Result<(), Rejection> {
+    let Some(vm) = world.vm_by_uid(uid).filter(|vm| vm.should_run()) else { return Ok(()) };
+    let Some(other) = ran_on(vm).filter(|other| *other != node) else { return Ok(()) };
+    let detail = format!("it has moved to {other}, which has its further output");
+    Err(Rejection::precondition("vm-stays", vm.subject(), detail)
+        .help(format!("pvc vm log {} --follow", vm.meta.name)))
 }
 
 /// Ends a viewer's log as soon as strict roles are turned on.
