@@ -306,6 +306,11 @@ impl VmSpec {
         }
     }
 
+    /// Whether its node changes the vCPUs and the memory of the running guest.
+    pub fn is_resizable(&self) -> bool {
+        self.max_vcpus > 0 || self.max_memory_mib > 0
+    }
+
     /// How many vCPUs the VM can have until its next start.
     pub fn vcpu_limit(&self) -> u32 {
         self.vcpus.max(self.max_vcpus)

@@ -39,12 +39,11 @@ pub(super) fn wanted(view: &NodeView, vm: &Vm, spec_generation: u64) -> Option<W
     }
     let disks = vm.spec.disks.iter();
     let disks = disks.map(|disk| Some((disk.clone(), view.volume(&disk.volume)?.status.size_bytes)));
-    let can_grow = vm.spec.max_vcpus > 0 || vm.spec.max_memory_mib > 0;
     let has_these_limits = spec_generation == vm.spec_generation;
     Some(Wanted {
         disks: disks.collect::<Option<_>>()?,
         leaving: vm.leaving_disks.iter().map(|disk| (disk.removal, disk.volume.clone())).collect(),
-        size: (can_grow && has_these_limits).then_some((vm.spec.vcpus, vm.spec.memory_mib)),
+        size: (vm.spec.is_resizable() && has_these_limits).then_some((vm.spec.vcpus, vm.spec.memory_mib)),
     })
 }
 

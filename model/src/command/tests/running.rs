@@ -86,6 +86,14 @@ fn a_vm_grows_within_its_limits() {
 }
 
 #[test]
+fn a_size_that_replaces_its_limit_needs_a_restart() {
+    let mut c = running(vec![]);
+    let old = c.vm("a");
+    c.ok(with(VmSpec { vcpus: 4, max_vcpus: 0, memory_mib: 2048, max_memory_mib: 0, ..old.spec.clone() }));
+    assert_eq!(c.vm("a").spec_generation, old.spec_generation + 1);
+}
+
+#[test]
 fn what_a_guest_and_its_qemu_can_take_is_counted() {
     let mut c = Cluster::newest(&["hv1"]);
     let half = (4096 - 512) / 2;

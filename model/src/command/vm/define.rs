@@ -186,7 +186,10 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
         || identity::needs_restart(&old.spec, &vm.spec)
         || vm.machine_type != old.machine_type;
     let boots_others = vm.spec.boot_order != old.spec.boot_order && vm.spec.booted() != old.spec.booted();
-    let needs_restart = has_unlisted_change || boots_others || hardware(&vm.spec) != hardware(&old.spec);
+    let is_resized = vm.spec.vcpus != old.spec.vcpus || vm.spec.memory_mib != old.spec.memory_mib;
+    let keeps_size = is_resized && !vm.spec.is_resizable();
+    let needs_restart =
+        has_unlisted_change || boots_others || keeps_size || hardware(&vm.spec) != hardware(&old.spec);
     // A running guest still writes to a disk that its spec no longer names. Another VM could then get the
     // same disk.
     let writes_on = || {

@@ -39,7 +39,7 @@ pub(in crate::command) fn check(world: &World, old: Option<&VmSpec>, vm: &Vm) ->
     if !spec.raw_xml.is_empty() {
         let machine =
             spec.firmware != Firmware::Bios || spec.tpm || spec.watchdog || spec.os != GuestOs::Linux;
-        let grows = spec.max_vcpus > 0 || spec.max_memory_mib > 0;
+        let grows = spec.is_resizable();
         if machine || grows || spec.io_thread || spec.has_topology() || !spec.boot_order.is_empty() {
             let detail = "with spec.raw_xml, set these in the XML: firmware, tpm, os, max_vcpus, max_memory_mib, io_thread, boot_order, sockets, threads, watchdog";
             return refuse("document-says-it", detail.to_owned());
