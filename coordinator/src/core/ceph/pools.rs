@@ -92,14 +92,17 @@ impl Ceph<'_> {
         }
         let pools: Vec<Pool> = self.ask(json!({"prefix": "osd pool ls", "detail": "detail"})).await?;
         let used: Use = self.ask(json!({"prefix": "df"})).await?;
-        let facts = |pool: Pool| {
+        let mut found = BTreeMap::new();
+        for pool in pools {
             let stats = used.pools.iter().find(|used| used.name == pool.pool_name).map(|used| &used.stats);
-            let used_bytes = stats.map_or(0, |stats| stats.stored);
-            let allowed = if pool.quota_max_bytes == 0 {
-                u64::MAX
-            } else {
-                pool.quota_max_bytes.saturating_sub(used_bytes)
-            };
+            let mut used_bytes = stats.map_or(0, |stats| stats.stored);
+            let mut allowed = u64::MAX;
+            if pool.quota_max_bytes > 0 {
+                if used_bytes > 0 {
+                    used_bytes = self.bytes_against_quota(&pool.pool_name).await.unwrap_or(used_bytes);
+                }
+                allowed = pool.quota_max_bytes.saturating_sub(used_bytes);
+            }
             let facts = PoolFacts {
                 copies: pool.size,
                 least_copies: pool.min_size,
@@ -109,9 +112,19 @@ impl Ceph<'_> {
                 crush_rule: pool.crush_rule,
                 is_full: pool.flags_names.split(',').any(|flag| flag == "full"),
             };
-            (pool.pool_name, facts)
-        };
-        Ok(pools.into_iter().map(facts).collect())
+            found.insert(pool.pool_name, facts);
+        }
+        Ok(found)
+    }
+
+    /// What Ceph compares with the quota. The figure of `df` is an estimate, which is half too high while one of three hosts is down.
+    async fn bytes_against_quota(&self, pool: &str) -> Result<u64, CephError> {
+        #[derive(Deserialize)]
+        struct Quota {
+            current_num_bytes: u64,
+        }
+        let quota: Quota = self.ask(json!({"prefix": "osd pool get-quota", "pool": pool})).await?;
+        Ok(quota.current_num_bytes)
     }
 
     /// Makes a pool for disks.
@@ -193,7 +206,24 @@ fn first_groups(osds: usize, pools: usize, copies: u32) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
+    use super::super::FakeCeph;
     use super::first_groups;
+
+    #[tokio::test]
+    async fn a_dead_host_takes_nothing_from_a_quota() {
+        let fake = FakeCeph::default();
+        let pool = json!({"pool_name": "vms", "size": 3, "min_size": 2, "quota_max_bytes": 100});
+        fake.set_answer("osd pool ls", json!([pool]));
+        fake.set_answer(
+            "df",
+            json!({"pools": [{"name": "vms", "stats": {"stored": 105, "max_avail": 900}}]}),
+        );
+        fake.set_answer("osd pool get-quota", json!({"current_num_bytes": 70}));
+        let pools = fake.client().pools().await.unwrap();
+        assert_eq!((pools["vms"].used_bytes, pools["vms"].free_bytes), (70, 30));
+    }
 
     #[test]
     fn the_groups_follow_the_osds_and_leave_room_for_further_pools() {
