@@ -12,13 +12,16 @@ use pvc_model::vm::CloudInitResult;
 const READ_BYTES_MAX: u64 = 256 << 10;
 const LINE_BYTES_MAX: usize = 200;
 const LINES_KEPT: usize = 20;
+/// A module has failed: its line ends with "failed", perhaps beyond what is kept of it. A whole stage has, as after a bad `#include`.
+/// The seed disk was not read. After each of them, cloud-init prints its usual last line.
+const FAILURES: [&str; 3] = ["[WARNING]: Running module ", "]: failed stage ", "Datasource DataSourceNone"];
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Watch {
     position: u64,
     line: Vec<u8>,
     last_lines: VecDeque<String>,
-    /// The lines up to the first failure of a module.
+    /// The lines up to the first failure.
     failure: Option<String>,
     result: Option<CloudInitResult>,
 }
@@ -74,11 +77,8 @@ impl Watch {
             });
         }
         // User-data can replace this line by `final_message`.
-        if line.split_once("Cloud-init v.").is_some_and(|(_, rest)| rest.contains("finished at")) {
-            return Some(self.failure.take().map_or(CloudInitResult::Succeeded, CloudInitResult::Failed));
-        }
-        // The line ends with "failed", perhaps beyond what is kept of it.
-        let is_failure = line.contains("[WARNING]: Running module ");
+        let is_end = line.split_once("Cloud-init v.").is_some_and(|(_, rest)| rest.contains("finished at"));
+        let is_failure = FAILURES.iter().any(|sign| line.contains(sign));
         if self.last_lines.len() == LINES_KEPT {
             self.last_lines.pop_front();
         }
@@ -86,7 +86,7 @@ impl Watch {
         if is_failure && self.failure.is_none() {
             self.failure = Some(self.output());
         }
-        None
+        is_end.then(|| self.early_failure().unwrap_or(CloudInitResult::Succeeded))
     }
 
     fn output(&self) -> String {
@@ -136,6 +136,19 @@ mod tests {
             watch.take(log.as_bytes());
             let Some(CloudInitResult::Failed(output)) = watch.result else { panic!("{log}") };
             assert!(output.starts_with("E: no such package\n") && output.ends_with(expected), "{output}");
+        }
+    }
+
+    #[test]
+    fn a_run_that_has_not_applied_the_seed_is_no_success() {
+        for log in [
+            format!("2026-12-24 00:10:00,101 - util.py[WARNING]: failed stage init\n{END}"),
+            format!("2026-12-24 00:10:00,101 - main.py[ERROR]: failed stage init\n{END}"),
+            format!("{} Datasource DataSourceNone.  Up 33.1 seconds\r\n", END.trim_end()),
+        ] {
+            let mut watch = Watch::default();
+            watch.take(log.as_bytes());
+            assert!(matches!(watch.result, Some(CloudInitResult::Failed(_))), "{log}");
         }
     }
 
