@@ -181,7 +181,7 @@ async fn leadership_is_handed_over() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_voter_is_no_successor_although_its_log_is_complete() {
-    let mut cluster = Cluster::of(3).await;
+    let cluster = Cluster::of(3).await;
     cluster.settle().await;
     let leader = cluster.leader().await.0;
     let followers: Vec<_> = (1..=3).filter(|id| *id != leader.options().me.id).collect();
