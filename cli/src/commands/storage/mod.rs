@@ -13,7 +13,7 @@ use pvc_proto::call::Call;
 use pvc_proto::v1::{
     ConnectCephRequest, CreateOsdRequest, CreateStoragePoolRequest, DeleteOsdRequest,
     DeleteStoragePoolRequest, DisconnectCephRequest, GetNodeDevicesRequest, GetStoragePoolRequest,
-    GetStorageRequest, InitCephRequest, LocateOsdRequest, NodeDevices, PoolKind, PoolSpec,
+    GetStorageRequest, InitCephRequest, LocateOsdRequest, NodeDevices, Osd, PoolKind, PoolSpec,
     RebuildCephRequest, ReplaceOsdRequest, RotateCephKeysRequest, SetOsdFlagRequest, SetOsdMemoryRequest,
     Storage, UpdateOsdRequest, UpdateStoragePoolRequest,
 };
@@ -240,7 +240,7 @@ async fn osd(cx: &mut Context<'_>, command: OsdCommand) -> Result<(), Failure> {
         }
         OsdCommand::Replace { id, device, overwrite, wait } => replace(cx, id, device, overwrite, wait).await,
         OsdCommand::List => {
-            let osds = cx.call(GetStorageRequest {}).await?.osds;
+            let osds = known_osds(cx.call(GetStorageRequest {}).await?)?;
             let names = || osds.iter().map(|osd| osd.id.to_string()).collect();
             cx.reply(&osds, |colour| show::storage::osds(&osds, colour), names)
         }
@@ -357,4 +357,28 @@ async fn set_in(cx: &mut Context<'_>, id: u32, is_in: bool) -> Result<(), Failur
         false => format!("the data of OSD {id} moves to others: pvc storage status shows the progress"),
     };
     cx.done(&osd, &id.to_string(), sentence)
+}
+
+/// Only Ceph's monitors know the OSDs.
+fn known_osds(storage: Storage) -> Result<Vec<Osd>, Failure> {
+    if storage.ceph.is_some_and(|ceph| ceph.health.is_empty()) {
+        return Err(Failure::new(Exit::Unreachable, "ceph", "it does not answer, so its OSDs are unknown")
+            .rule("unreachable")
+            .help("pvc storage status"));
+    }
+    Ok(storage.osds)
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_proto::v1::CephStatus;
+
+    use super::*;
+
+    #[test]
+    fn a_silent_ceph_is_not_one_without_osds() {
+        let silent = Storage { ceph: Some(CephStatus::default()), ..Storage::default() };
+        assert_eq!(known_osds(silent).unwrap_err().rule, "unreachable");
+        assert!(known_osds(Storage::default()).unwrap().is_empty());
+    }
 }
