@@ -188,7 +188,7 @@ struct Shown<'a> {
     name: &'a str,
     addresses: &'a [String],
     cluster_id: &'a str,
-    /// How we authenticate: "certificate" or "token".
+    /// How we authenticate: "certificate", "token", or "nothing" after a logout.
     by: &'a str,
     credentials: Option<&'a Path>,
     default: bool,
@@ -196,11 +196,18 @@ struct Shown<'a> {
 
 impl<'a> Shown<'a> {
     fn of(name: &'a str, connection: &'a Connection, default: Option<&str>) -> Shown<'a> {
+        let by = if connection.token.is_some() {
+            "token"
+        } else if connection.credentials.is_some() || connection.certificate_pem.is_some() {
+            "certificate"
+        } else {
+            "nothing"
+        };
         Shown {
             name,
             addresses: &connection.coordinators,
             cluster_id: &connection.cluster_id,
-            by: if connection.token.is_some() { "token" } else { "certificate" },
+            by,
             credentials: connection.credentials.as_deref(),
             default: default == Some(name),
         }

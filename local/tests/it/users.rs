@@ -64,6 +64,7 @@ async fn users_come_and_go() {
     bench.refused(&login("alice", &first), "password-right").await;
     bench.typed(&login("alice", &second)).await;
     bench.typed("logout").await;
+    assert!(bench.typed("connection list").await.contains("nothing"));
     assert!(!root("token list").await.contains("session-"));
 
     root("user modify alice --disable").await;
