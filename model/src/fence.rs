@@ -270,6 +270,15 @@ pub fn is_worked_on(world: &World, node: &Node) -> bool {
     awaits_person && !world.vms_concerning(name).any(|vm| !vm.deleting && may_run_on(world, vm, name))
 }
 
+/// Whether the node's silence is no fault, because a person has emptied it. A fence, an upgrade or a test counts on its return.
+pub fn may_be_off(world: &World, node: &Node) -> bool {
+    node.spec.maintenance
+        && !node.is_denied_lease()
+        && world.open_upgrade().is_none()
+        && world.running_cluster_tasks().next().is_none()
+        && is_worked_on(world, node)
+}
+
 /// Whether the VM's guest runs or may run on the node, or is migrating to it.
 pub fn may_run_on(world: &World, vm: &Vm, node: &Name) -> bool {
     let here = vm.placed_on(node) && !(vm.is_proven_off() && world.is_confirmed(vm));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pvc_coordinator::core::Coordinator;
 use pvc_model::Command;
-use pvc_model::node::{NodeRole, Reachability};
+use pvc_model::node::{NodeFacts, NodeRole, Reachability};
 
 use super::cluster::{CLOCK_ERROR, Cluster, beat, name};
 use super::commit_pipeline::token;
@@ -36,6 +36,24 @@ async fn silence_is_noticed_after_the_grace_and_forgiven_at_once() {
     beats(&leader, "hv1", 11, 2).await;
     assert_eq!(reachability(&leader, "hv1"), Reachability::Reachable);
     assert!(leader.world().faults.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_silence_of_an_empty_node_in_maintenance_is_no_fault() {
+    let cluster = Cluster::three().await;
+    let (_, leader) = cluster.leader().await;
+    tokio::join!(beats(&leader, "hv1", 1, 4), beats(&leader, "hv2", 1, 4));
+    for node in ["hv1", "hv2"] {
+        let facts = NodeFacts { cpus: 4, memory_mib: 4096, ..NodeFacts::default() };
+        leader.report(&name(node), 1, vec![], vec![], Some(facts), None).await.expect("reported");
+    }
+    let flush = Command::FlushNode { node: name("hv1"), stop_unmovable: false };
+    leader.submit(flush, "admin/test", None).await.expect("accepted");
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(reachability(&leader, "hv1"), Reachability::Unreachable);
+    let has_fault = |fault| leader.world().faults.contains_key(&name(fault));
+    assert!(!has_fault("node-unreachable.hv1"));
+    assert!(has_fault("node-unreachable.hv2"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::change::Collection;
+use pvc_model::fence::may_be_off;
 use pvc_model::node::Reachability;
 use pvc_model::{Command, Fault, Name, Node, World};
 use tokio::time::Instant;
@@ -61,7 +62,7 @@ impl<S: LeaderContext> Liveness<S> {
                 continue;
             }
             let fault = fault_name("node-unreachable", &node.meta.name);
-            commands.extend(self.fault(node, said, world.faults.get(&fault)));
+            commands.extend(self.fault(world, node, said, world.faults.get(&fault)));
         }
         // Faults of removed nodes are cleared.
         for fault in world.faults.values() {
@@ -75,10 +76,17 @@ impl<S: LeaderContext> Liveness<S> {
 
     /// The command that raises, updates or clears the node's fault to match its reachability. None if the
     /// fault is correct.
-    fn fault(&self, node: &Node, said: Reachability, stands: Option<&Arc<Fault>>) -> Option<Command> {
+    fn fault(
+        &self,
+        world: &World,
+        node: &Node,
+        said: Reachability,
+        stands: Option<&Arc<Fault>>,
+    ) -> Option<Command> {
         let fault = fault_name("node-unreachable", &node.meta.name);
         let raised = stands.is_some();
-        let excused = node.is_excused(self.coordinator.heartbeats().silence_of(&node.meta.name));
+        let excused = node.is_excused(self.coordinator.heartbeats().silence_of(&node.meta.name))
+            || may_be_off(world, node);
         match said {
             Reachability::Unreachable if excused => raised.then_some(Command::ClearFault { name: fault }),
             Reachability::Unreachable => {
