@@ -14,6 +14,7 @@ use pvc_model::{Command, Name, Timestamp, Uid, World};
 use tokio::time::{Instant, sleep};
 
 use super::delivery::{QUORUM, deliver, deliver_by, deliver_queued, problem, takes_single_items};
+use super::stall::Stall;
 use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::outside::OutsideError;
 use crate::services::quorum::Outage;
@@ -85,7 +86,9 @@ pub async fn warn_of_lost_quorum(shared: Shared) {
         jobs.keep(keys(&shared.core.world()), |key, _| {
             let shared = shared.clone();
             let name = key.name.clone();
-            async move { keep_warning(&shared, &name).await }
+            async move {
+                tokio::join!(keep_warning(&shared, &name), keep_warning_of_stall(&shared, &name));
+            }
         });
         if !matches!(shared.closing.run_until_cancelled(changes.changed()).await, Some(Ok(()))) {
             return;
@@ -131,12 +134,16 @@ async fn keep_sending(shared: Shared, name: Name, blocker: Blocker) {
     let mut pause = TICK / 2;
     // Each failure gives the turn to the next coordinator, which may have a better way to the server.
     let mut turn = 0;
+    let mut stall = Stall::default();
     loop {
         sleep(std::mem::replace(&mut pause, TICK / 2)).await;
         let Some(notifier) = find(&shared, &name) else { continue };
         let numbers: Vec<u64> = match notifier.spec.kind {
             // A deposed leader must not say that all is well.
-            NotifierKind::Heartbeat => Vec::from_iter(shared.core.store().in_contact().then_some(0)),
+            NotifierKind::Heartbeat => {
+                let is_well = shared.core.store().in_contact() && !is_stalled(&shared, &mut stall);
+                Vec::from_iter(is_well.then_some(0))
+            }
             _ => notifier.status.queue.iter().map(|message| message.number).collect(),
         };
         let Some(sent) = send_first_accepted(&shared, &notifier, &numbers, turn).await else { continue };
@@ -223,6 +230,51 @@ async fn keep_warning(shared: &Shared, name: &Name) {
                 tracing::warn!(notifier = %name, problem = problem(error), "news of the quorum was not delivered");
             }
         }
+    }
+}
+
+fn is_stalled(shared: &Shared, stall: &mut Stall) -> bool {
+    let status = shared.core.store().status();
+    let status = status.borrow();
+    stall.is_shown_by(&status, Instant::now())
+}
+
+async fn keep_warning_of_stall(shared: &Shared, name: &Name) {
+    let mut stall = Stall::default();
+    // The last entry that was applied before the stall that was announced.
+    let mut announced = None::<u64>;
+    loop {
+        sleep(TICK).await;
+        let has_stalled = is_stalled(shared, &mut stall) && shared.core.store().in_contact();
+        let applied = shared.core.store().status().borrow().applied;
+        let notifier = find(shared, name).filter(|notifier| notifier.spec.kind != NotifierKind::Heartbeat);
+        let is_news = announced.map_or(has_stalled, |before| applied > before);
+        let Some(notifier) = notifier.filter(|_| is_news) else { continue };
+        let item = stall_item(shared, announced.is_some());
+        let id = format!("stall-{applied}-{}", item.ended);
+        match deliver(shared, &notifier, &id, std::slice::from_ref(&item), 0).await {
+            Ok(()) => announced = (!item.ended).then_some(applied),
+            Err(error) => {
+                tracing::warn!(notifier = %name, problem = problem(error), "news of a stall was not delivered");
+            }
+        }
+    }
+}
+
+fn stall_item(shared: &Shared, ended: bool) -> Item {
+    let title = if ended {
+        "The cluster stores changes again"
+    } else {
+        "The cluster stores no changes: too many coordinators are down or have a disk that hangs"
+    };
+    let help = "Until that is repaired, no VM is recovered. `pvc status --verbose` shows the coordinators.";
+    Item {
+        name: "stall".to_owned(),
+        severity: Severity::Critical,
+        ended,
+        time: shared.wall_now(),
+        title: title.to_owned(),
+        text: if ended { String::new() } else { help.to_owned() },
     }
 }
 

@@ -4,6 +4,7 @@ mod delivery;
 mod driver;
 mod message;
 mod settings;
+mod stall;
 mod template;
 mod update;
 
