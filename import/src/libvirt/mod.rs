@@ -181,19 +181,26 @@ fn bytes(element: &Element) -> Result<u64, Rejection> {
 }
 
 fn read_firmware(machine: &mut Machine, os: &Element, files: Option<&Files<'_>>) {
-    let is_efi = attribute(os, "firmware") == "efi" || attribute_of(os, "loader", "type") == "pflash";
+    let loader = value(os, "loader");
+    let has_flash = attribute(os, "firmware") == "efi" || attribute_of(os, "loader", "type") == "pflash";
+    // As a ROM, OVMF allows internal snapshots. It then has no keys.
+    let is_efi =
+        has_flash || ["ovmf", "edk2", "efi"].iter().any(|word| loader.to_lowercase().contains(*word));
     let is_enrolled = |feature: &&Element| {
         attribute(feature, "name") == "enrolled-keys" && is_true(attribute(feature, "enabled"))
     };
     let template = attribute_of(os, "nvram", "template");
     let has_keys = all(os, "feature").iter().any(is_enrolled)
-        || value(os, "loader").contains(".ms.")
+        || loader.contains(".ms.")
         || template.contains(".ms.")
         || template.contains("secboot");
-    let firmware = crate::vmx::firmware(is_efi, has_keys);
+    let firmware = crate::vmx::firmware(is_efi, has_flash && has_keys);
     machine.set_machine(attribute_of(os, "type", "machine"), firmware);
     if firmware == Firmware::Uefi && is_true(attribute_of(os, "loader", "secure")) {
         machine.report.lost("Secure Boot", "the loader has it, but the XML names no enrolled keys");
+    }
+    if firmware == Firmware::Bios && !loader.is_empty() {
+        machine.report.warn("firmware", format_args!("the hosts' BIOS, instead of {loader}"));
     }
     if firmware != Firmware::Bios {
         machine.variables =

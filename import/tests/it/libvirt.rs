@@ -80,6 +80,17 @@ fn unread_attributes_are_reported() {
 }
 
 #[test]
+fn ovmf_is_uefi_also_as_a_rom() {
+    let with = |loader: &str| example().edit("<loader type='pflash'>/x", loader).plan();
+    for loader in ["<loader type='rom'>/usr/share/OVMF/OVMF_CODE.fd", "<loader>/usr/share/edk2/x64/code.fd"] {
+        assert_eq!(with(loader).spec.firmware(), Firmware::Uefi, "{loader}");
+    }
+    let other = with("<loader type='rom'>/opt/coreboot.rom");
+    assert_eq!(other.spec.firmware(), Firmware::Bios);
+    reports(&other, Changed, &["instead of /opt/coreboot.rom"]);
+}
+
+#[test]
 fn port_groups_are_networks_of_their_own() {
     let one = example().edit("network='default'", "network='default' portgroup='dmz'");
     assert_eq!(one.plan().spec.nics[0].network, "100");
