@@ -158,11 +158,9 @@ fn read_disk(
     }
     refuse_filtered(element, label)?;
     let is_raw = format == "raw" || format.is_empty() && attribute(element, "type") != "file";
-    let is_virtio_scsi =
-        |it: &Element| attribute(it, "type") == "scsi" && attribute(it, "model").starts_with("virtio");
     let kept_bus = match old_bus {
         "virtio" => Some(DiskBus::Virtio),
-        "scsi" if children(devices, "controller").any(is_virtio_scsi) => Some(DiskBus::Scsi),
+        "scsi" if is_on_virtio_scsi(element, devices) => Some(DiskBus::Scsi),
         "sata" => Some(DiskBus::Sata),
         _ => None,
     };
@@ -213,6 +211,19 @@ fn read_disk(
     read_driver(machine, &mut disk, element);
     machine.disks.push(disk);
     Ok(())
+}
+
+/// libvirt gives a controller that the XML lacks the model of an earlier one.
+fn is_on_virtio_scsi(disk: &Element, devices: &Element) -> bool {
+    let [own, ..] = drive_address(disk);
+    let controllers: Vec<&Element> = children(devices, "controller")
+        .filter(|controller| attribute(controller, "type") == "scsi")
+        .collect();
+    let is_virtio = |controller: &Element| attribute(controller, "model").starts_with("virtio");
+    match controllers.iter().find(|controller| attribute(controller, "index") == own.to_string()) {
+        Some(controller) => is_virtio(controller),
+        None => controllers.into_iter().any(is_virtio),
+    }
 }
 
 /// Every disk here has `discard='unmap'`.

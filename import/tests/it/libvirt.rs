@@ -91,6 +91,17 @@ fn ovmf_is_uefi_also_as_a_rom() {
 }
 
 #[test]
+fn a_scsi_disk_goes_by_its_own_controller() {
+    let mixed = example().edit(
+        "<controller type='scsi' ",
+        "<controller type='scsi' index='0' model='lsilogic'/><controller type='scsi' index='1' ",
+    );
+    assert_eq!(mixed.plan().spec.disks[1].bus(), DiskBus::Sata);
+    let moved = mixed.edit("<boot order='1'/>", "<address type='drive' controller='1'/>");
+    assert_eq!(moved.plan().spec.disks[1].bus(), DiskBus::Scsi);
+}
+
+#[test]
 fn port_groups_are_networks_of_their_own() {
     let one = example().edit("network='default'", "network='default' portgroup='dmz'");
     assert_eq!(one.plan().spec.nics[0].network, "100");
