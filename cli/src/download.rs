@@ -95,7 +95,11 @@ pub fn part_of(path: &Path) -> PathBuf {
 
 fn open(part: &Path) -> io::Result<File> {
     let mut options = File::options();
-    let file = options.read(true).write(true).create(true).custom_flags(libc::O_NOFOLLOW).open(part)?;
+    locked(options.read(true).write(true).create(true).custom_flags(libc::O_NOFOLLOW).open(part)?)
+}
+
+/// Refuses a file or a directory that another command has locked.
+pub fn locked(file: File) -> io::Result<File> {
     match file.try_lock().map_err(io::Error::from) {
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
             Err(io::Error::other("another command is saving it"))

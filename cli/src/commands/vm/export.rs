@@ -31,7 +31,9 @@ pub async fn run(cx: &mut Context<'_>, export: vm_copy::Export) -> Result<(), Fa
             .create(&folder)
             .and_then(|()| std::fs::write(&mark, ""))
             .map_err(|error| unusable(&folder, &error))?;
-    } else {
+    }
+    let _lock = lock(&folder).map_err(|error| unusable(&folder, &error))?;
+    if !is_new {
         cancel_earlier(cx, &mark).await;
     }
     // Reading the files may take longer than the task would wait for a download.
@@ -56,6 +58,11 @@ pub async fn run(cx: &mut Context<'_>, export: vm_copy::Export) -> Result<(), Fa
         }
     })?;
     cx.done(&exported, &vm, format!("vm/{vm} saved in {}", folder.display()))
+}
+
+/// Keeps another command from taking this export for an interrupted one, and cancelling it.
+fn lock(folder: &Path) -> std::io::Result<std::fs::File> {
+    download::locked(std::fs::File::open(folder)?)
 }
 
 /// The task of a killed client would keep its snapshot until its timeout. It may have ended long ago.
@@ -102,4 +109,16 @@ async fn save(
     let written =
         std::fs::write(mark, descriptor.content).and_then(|()| std::fs::File::open(mark)?.sync_all());
     written.and_then(|()| std::fs::rename(mark, path_of(&descriptor.name))).map_err(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_has_one_export_at_a_time() {
+        let folder = tempfile::tempdir().unwrap();
+        let _first = lock(folder.path()).unwrap();
+        assert!(lock(folder.path()).unwrap_err().to_string().contains("another command"));
+    }
 }
