@@ -156,6 +156,22 @@ async fn numa_cells_of_an_import_have_the_memory_of_their_vm() {
     saved.plan_vm_import(admin(v1::PlanVmImportRequest { request })).await.expect("planned");
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_plan_of_an_export_says_that_its_uuid_is_taken() {
+    let api = TestApi::open().await;
+    let vms = api.vms().await;
+    let old = vms.create_vm(admin(create("old", spec()))).await.expect("defined").into_inner();
+    let uid = old.meta.expect("it has").uid;
+    let request = Some(v1::ImportVmRequest {
+        descriptor_name: "a.yaml".into(),
+        descriptor_content: format!("# uuid: {uid}\nvcpus: 1\nmemory: 128M\n"),
+        ..Default::default()
+    });
+    let plan = SavedVms(vms.0.clone()).plan_vm_import(admin(v1::PlanVmImportRequest { request })).await;
+    let settings = plan.expect("planned").into_inner().settings;
+    assert!(settings.iter().any(|line| line.detail.contains("because vm/old has")), "{settings:?}");
+}
+
 const MAC: &str = "52:54:00:01:02:03";
 
 fn interface(bridge: &str) -> String {

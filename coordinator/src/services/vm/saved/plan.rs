@@ -91,6 +91,11 @@ pub(super) fn plan(
     if request.descriptor_name.rsplit_once('.').is_some_and(|(stem, _)| stem != import.name.as_str()) {
         report.changed("identity", "a copy has new volume names, MAC addresses and UUID");
     }
+    if let Some(other) = import.uid.and_then(|uid| world.vm_by_uid(uid))
+        && other.meta.name != import.name
+    {
+        report.changed("UUID", format_args!("a new one, because {} has {}", other.subject(), other.uid()));
+    }
     if !request.nics.is_empty() {
         report.changed("NICs", "those of the request");
     }
