@@ -39,6 +39,7 @@ const BROKEN: [i32; 7] = [16, 18, 28, 52, 55, 56, 92];
 const UNREACHABLE: [i32; 2] = [7, 35];
 
 const NO_RANGES: &str = "the server does not send the rest";
+const NO_LENGTH: &str = "the server does not say how long the file is";
 const NO_VERSION: &str = "the server gives neither Last-Modified nor an ETag, \
                           so only --sha256 could show that the rest is of the same file";
 
@@ -152,6 +153,7 @@ async fn get(
             Ok(_) if response.code == 206 && offset == 0 && file_bytes.is_none() => {
                 return Err(bad("the server has sent a part of it, without its length"));
             }
+            Ok(_) if offset > 0 && file_bytes.is_none() => return Ok(Outcome::Partial(NO_LENGTH)),
             Ok(_) if is_whole && (offset == 0 || may_join) => return Ok(Outcome::Complete),
             Err(error) if matches!(error.exit(), Some(Exit::Code(RANGE_ERROR))) => {
                 return Ok(Outcome::Partial(NO_RANGES));

@@ -483,6 +483,16 @@ async fn a_part_of_unknown_length_is_no_download() {
 }
 
 #[tokio::test]
+async fn a_download_of_unknown_length_does_not_end_with_a_range() {
+    let disk = disk();
+    let head = format!("HTTP/1.1 200 OK\r\n{TAGGED}Transfer-Encoding: chunked\r\n\r\n{:x}\r\n", disk.len());
+    let cut = Response { head, body: &disk[..MIB] };
+    let mut part = range(&disk, MIB, 2 * MIB, TAGGED);
+    part.head = part.head.replace(&format!("/{}", disk.len()), "/*");
+    assert!(download("", &[cut, part, beginning(&disk, 4 * MIB, TAGGED)]).await.unwrap() == disk);
+}
+
+#[tokio::test]
 async fn a_download_begins_again_when_its_address_has_expired() {
     let disk = disk();
     let cut = || beginning(&disk, MIB, TAGGED);
