@@ -15,7 +15,7 @@ use crate::opening::OpeningDamage;
 use crate::repository::{Content, Repository};
 use crate::store::{INDEXES, PACKS, SNAPSHOTS, path};
 use crate::walk::{Roots, Walk};
-use crate::{Channel, Result, repair, window};
+use crate::{Channel, Error, Result, repair, window};
 
 const READS_AT_ONCE: usize = 2;
 
@@ -46,6 +46,8 @@ pub struct Findings {
     stored_bytes: u64,
     read_bytes: u64,
     indexed_packs: HashSet<Id>,
+    /// Why a pack was not read.
+    refusal: Option<Error>,
 }
 
 impl Findings {
@@ -62,6 +64,9 @@ impl Findings {
         }
         if self.files.opening.has_other_password() {
             summary += "; its password was changed, so remove the repository and add it with the new one";
+        }
+        if let Some(refusal) = &self.refusal {
+            summary += &format!("; {refusal}");
         }
         paths.truncate(DAMAGE_MAX);
         self.backups.truncate(DAMAGE_MAX);
@@ -91,7 +96,8 @@ pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_
     let mut found = examine(repository, &is_read, channel)?;
     drop(lock);
     let mut summary = format!("{} of {} read", show_bytes(found.read_bytes), show_bytes(found.stored_bytes));
-    if job.repair && found.has_damage() {
+    // A repair must not count on a pack that it can't read.
+    if job.repair && found.has_damage() && found.refusal.is_none() {
         // If the repair fails, the findings still count.
         match repair_and_examine(repository, &found, job.parts <= 1, channel) {
             Ok((removed, left)) => {
@@ -138,11 +144,14 @@ pub fn examine(
     let unindexed =
         to_read.keys().filter(|id| !indexed.contains_key(id)).map(|&id| Ok(Pack { id, blobs: Vec::new() }));
     let packs = index.contents(to_read.keys().copied().collect()).chain(unindexed);
-    let mut damaged = read_packs(repository, packs, &to_read, channel)?;
+    let CheckedPacks { mut damaged, mut refusal } = read_packs(repository, packs, &to_read, channel)?;
     for pack in indexed.values() {
         damaged.extend((!index.is_stored(pack)?).then_some(pack.id));
     }
 
+    if let Some(refusal) = refusal.take_if(|_| damaged.is_empty()) {
+        return Err(refusal);
+    }
     if !damaged.is_empty() {
         // The backups that have ended meanwhile may need these packs too.
         roots = Roots::read(repository)?;
@@ -164,32 +173,46 @@ pub fn examine(
         stored_bytes: stored.values().sum(),
         read_bytes: to_read.values().sum(),
         indexed_packs: indexed.into_keys().collect(),
+        refusal,
     };
     // A denied read is no evidence of damage, and the fault for damage advises removing the backups.
     let refusal = repository.store.refusal.lock().take().filter(|_| found.has_damage());
     refusal.map_or(Ok(found), Err)
 }
 
-/// Returns those that are damaged.
+#[derive(Default)]
+struct CheckedPacks {
+    damaged: HashSet<Id>,
+    refusal: Option<Error>,
+}
+
+/// A denied pack does not hide the damage of others. It counts as damaged only if that was known before.
 fn read_packs(
     repository: &Repository,
     packs: impl Iterator<Item = Result<Pack>>,
     sizes: &HashMap<Id, u64>,
     channel: &mut Channel<'_>,
-) -> Result<HashSet<Id>> {
-    let repository = repository.clone();
-    let check = move |pack: Result<Pack>| pack.and_then(|pack| Ok((pack.id, is_intact(&repository, &pack)?)));
+) -> Result<CheckedPacks> {
+    let reader = repository.clone();
+    let check = move |pack: Result<Pack>| pack.map(|pack| (pack.id, is_intact(&reader, &pack)));
     let total: u64 = sizes.values().sum();
     let mut done = 0;
-    let mut damaged = HashSet::new();
+    let mut found = CheckedPacks::default();
     for checked in window::map(packs, READS_AT_ONCE, check) {
         let (id, is_intact) = checked?;
-        damaged.extend((!is_intact).then_some(id));
+        let is_damaged = match is_intact {
+            Err(refusal @ Error::Refused { .. }) => {
+                found.refusal = Some(refusal);
+                repository.damaged_files.contains(&path(PACKS, id))
+            }
+            is_intact => !is_intact?,
+        };
+        found.damaged.extend(is_damaged.then_some(id));
         done += sizes[&id];
         channel
             .progress(done * 100 / total.max(1), format!("{} of {}", show_bytes(done), show_bytes(total)))?;
     }
-    Ok(damaged)
+    Ok(found)
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Damage is found and named, never restored as data, and healed by the next backup.
 
 use std::collections::HashSet;
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use pvc_backup::Error;
@@ -422,4 +423,22 @@ fn packs_that_are_empty_or_swapped_for_a_while_outlast_a_repair() {
     packs.iter().zip(contents).for_each(|(pack, content)| fs::write(pack, content).unwrap());
     assert_eq!(vault.verify(true).damaged_files, [""; 0]);
     vault.has(&id, &disk);
+}
+
+#[test]
+fn a_denied_pack_does_not_hide_the_damage_of_another() {
+    let mut vault = Vault::new();
+    vault.store(&Disk::new(1, 2 * MIB, &[(0, 2 * MIB)]), "");
+    let rotten = vault.store(&Disk::new(2, MIB, &[(0, MIB)]), "");
+    let packs = vault.files("data");
+    fs::set_permissions(&packs[0], Permissions::from_mode(0o000)).unwrap();
+    let verify = || vault.run_unprivileged(Work::Verify(VerifyJob { part: 0, parts: 1, repair: true }));
+    assert!(matches!(verify(), Some(Output::Failure(_))));
+
+    flip_a_bit(&packs[1]);
+    let Some(Output::Result(found)) = verify() else { panic!("no findings") };
+    assert_eq!(Vec::from_iter(found.damaged_backups.iter().map(|backup| &backup.id)), [&rotten]);
+    assert_eq!(found.damaged_files.len(), 1);
+    assert!(found.summary.contains("owner and permissions"), "{}", found.summary);
+    assert_eq!(vault.files("data"), packs);
 }

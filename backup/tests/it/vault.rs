@@ -1,7 +1,7 @@
 //! A repository in a temporary directory, and disks for it.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::job_output::Output;
 use pvc_proto::internal::v1::{
-    Approval, DiskOrigin, DiskPiece, FetchJob, InventoryJob, Job, JobInput, JobMark, JobResult,
+    Approval, DiskOrigin, DiskPiece, FetchJob, InventoryJob, Job, JobInput, JobMark, JobOutput, JobResult,
     RepositoryAccess, RepositorySecrets, StoreJob, VerifyJob,
 };
 use pvc_proto::v1::{Backup, BackupDisk, RepositorySpec};
@@ -127,7 +127,7 @@ impl Vault {
     }
 
     /// Runs the job in a process. `wrapper`: the command that starts the program.
-    fn spawn(&self, wrapper: &[&str], work: Work) -> Child {
+    fn spawn(&self, wrapper: &[&str], work: Work, stdout: Stdio) -> Child {
         let job = Job { access: Some(self.access.clone()), work: Some(work) };
         // A copy with nothing to write would wait for its approval for ever.
         let inputs = [Input::Job(job), Input::Approval(Approval::default())];
@@ -135,25 +135,35 @@ impl Vault {
         let words = [wrapper, &[env!("CARGO_BIN_EXE_pvc-backup")]].concat();
         #[expect(clippy::disallowed_methods, reason = "a test kills it at a moment of its choice")]
         let mut command = Command::new(words[0]);
-        let process = command.args(&words[1..]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+        let process = command.args(&words[1..]).stdin(Stdio::piped()).stdout(stdout).spawn().unwrap();
         let frames = inputs.map(|input| [&(input.len() as u32).to_be_bytes(), &input[..]].concat());
         process.stdin.as_ref().unwrap().write_all(&frames.concat()).unwrap();
         process
     }
 
-    /// In a user namespace of its own, the permissions of files hold for root too.
-    pub fn run_unprivileged(&self, work: Work) {
-        let mut process = self.spawn(&["unshare", "--user"], work);
+    /// In a user namespace of its own, the permissions of files hold for root too. Returns the last output.
+    pub fn run_unprivileged(&self, work: Work) -> Option<Output> {
+        let mut process = self.spawn(&["unshare", "--user"], work, Stdio::piped());
         // `wait` would close it.
         let _input = process.stdin.take();
+        let mut written = Vec::new();
+        process.stdout.take().unwrap().read_to_end(&mut written).unwrap();
         process.wait().unwrap();
+        let mut frames = &written[..];
+        let mut last = None;
+        while let Some((length, rest)) = frames.split_first_chunk::<4>() {
+            let (frame, rest) = rest.split_at(u32::from_be_bytes(*length) as usize);
+            last = JobOutput::decode(frame).unwrap().output;
+            frames = rest;
+        }
+        last
     }
 
     /// Kills the job as soon as it has written or deleted something. False: it has ended before.
     pub fn kill(&self, work: Work) -> bool {
         let names = || ["index", "data"].map(|folder| files_in(&self.path().join(folder)));
         let before = names();
-        let mut process = self.spawn(&[], work);
+        let mut process = self.spawn(&[], work, Stdio::null());
         while names() == before && process.try_wait().unwrap().is_none() {}
         process.kill().unwrap();
         !process.wait().unwrap().success()
