@@ -153,6 +153,12 @@ pub(super) fn choose(
 ) -> Result<Choice, Status> {
     let named = subject.select(here.world, all);
     let object = subject.meta(here.world);
+    if let Some(backup) = catalog::by_id(all, wanted).ok().filter(|backup| backup.subject.is_empty()) {
+        let about = format!("backup/{}", short(&backup.id));
+        let detail = "its files in snapshots/ and receipts/ can't be read";
+        let help = "`pvc backup repository verify` shows whether they are damaged, or access is denied";
+        return Err(refuse(Rejection::precondition("backup-named", &about, detail).help(help)));
+    }
     let mut choice = match is_id(wanted) {
         true => Choice { backup: catalog::by_id(&named, wanted)?.clone(), notes: Vec::new() },
         false => by_time(here, subject, &named, wanted)?,
@@ -244,6 +250,13 @@ mod tests {
         assert_eq!(chosen(&present, &all, "vm/web", ""), Ok(id(30)));
         assert_eq!(chosen(&world([]), &all, "vm/web", ""), Err("backup-named".into()));
         assert_eq!(chosen(&world([]), &all, "vm/web", "1970-01-01 00:00:20"), Ok(id(10)));
+    }
+
+    #[test]
+    fn a_backup_that_cannot_be_read_is_not_called_absent() {
+        let all = [Backup { id: id(10), damaged: true, ..Backup::default() }];
+        assert_eq!(chosen(&world([]), &all, "vm/web", &id(10)), Err("backup-named".into()));
+        assert_eq!(chosen(&world([]), &all, "vm/web", &id(20)), Err("must-exist".into()));
     }
 
     #[test]
