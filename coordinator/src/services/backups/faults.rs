@@ -196,7 +196,8 @@ fn of_objects(world: &World, repository: &Name) -> Vec<Finding> {
     let overlays = world.overlays().filter(|(_, overlay)| overlay.repository == *repository);
     let (volumes, reasons): (Vec<String>, Vec<String>) =
         overlays.filter_map(|(volume, _)| Some((volume.subject(), failure(volume)?))).unzip();
-    let help = "the copy is repeated; if the backup is damaged, save the guest's new data, stop the VM, and restore \
+    let help = "the copy is repeated; `pvc backup repository verify` shows whether the backup is damaged, or access \
+                is denied; if it is damaged, save the guest's new data, stop the VM, and restore \
                 another backup with --replace, or this one by its ID with --salvage --as NAME";
     faults.extend(finding("instant-restore", repository, some(&reasons, "; "), help).if_affecting(volumes));
     faults
