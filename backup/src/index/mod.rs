@@ -99,6 +99,8 @@ pub struct Index {
     /// More packs are damaged than `distrusted` has, so a blob is read before anything relies on it.
     distrusts_others: bool,
     has_unindexed: bool,
+    /// One without an index whose header was denied. It may have any blob.
+    denied_pack: Option<Id>,
 }
 
 impl Index {
@@ -137,6 +139,7 @@ impl Index {
             excluded: HashSet::new(),
             distrusted: known_damage.filter_map(|file| file.rsplit('/').next()?.parse().ok()).collect(),
             has_unindexed: false,
+            denied_pack: None,
             distrusts_others: repository.has_unlisted_damage(),
         })
     }
@@ -147,6 +150,7 @@ impl Index {
         let mut added = Vec::new();
         for (id, header) in self.unindexed()? {
             if matches!(header, Err(Error::Refused { .. })) {
+                self.denied_pack = Some(id);
                 continue;
             }
             builder.add(id, Vec::from_iter(header?));
@@ -316,7 +320,9 @@ impl LiveIndex {
                 let repository = &tried.repository;
                 let is_current = HashSet::from_iter(repository.store.ids(INDEXES)?) == tried.files;
                 if is_current && tried.has_unindexed {
-                    return Err(damage);
+                    let Some(pack) = tried.denied_pack else { return Err(damage) };
+                    // This fails for as long as access is denied. Afterwards, its header can be read.
+                    repository.store.read_range(&path(PACKS, pack), 0, 1)?;
                 }
                 let index = Index::load(repository)?;
                 *current = Arc::new(if is_current { index.with_unindexed()? } else { index });

@@ -442,3 +442,18 @@ fn a_denied_pack_does_not_hide_the_damage_of_another() {
     assert!(found.summary.contains("owner and permissions"), "{}", found.summary);
     assert_eq!(vault.files("data"), packs);
 }
+
+#[test]
+fn a_salvage_stops_at_a_pack_that_is_denied_with_its_index() {
+    let mut vault = Vault::new();
+    let backup = vault.store(&Disk::new(1, MIB, &[(0, MIB)]), "");
+    vault.access.cache_dir.clear();
+    for folder in ["data", "index"] {
+        fs::set_permissions(&vault.files(folder)[0], Permissions::from_mode(0o000)).unwrap();
+    }
+    let job = FetchJob { backup, size_bytes: MIB, lost_bytes_max: MIB, ..Default::default() };
+    let Some(Output::Failure(reason)) = vault.run_unprivileged(Work::Fetch(job)) else {
+        panic!("no refusal")
+    };
+    assert!(reason.contains("owner and permissions"), "{reason}");
+}
