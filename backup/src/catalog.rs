@@ -284,7 +284,10 @@ pub fn one(repository: &Repository, backup: &str) -> Result<Entry> {
         },
     };
     let entry = snapshot.and_then(|snapshot| Some(Entry { id, backup: described(id, &snapshot)?, snapshot }));
-    entry.ok_or_else(|| Error::damaged(format!("{} is missing or corrupt", path(SNAPSHOTS, id))))
+    entry.ok_or_else(|| {
+        let refusal = repository.store.refusal.lock().take();
+        refusal.unwrap_or_else(|| Error::damaged(format!("{} is missing or corrupt", path(SNAPSHOTS, id))))
+    })
 }
 
 /// For a guest that runs from the backup. A retention that was approved before its restore began, or that of another cluster, may

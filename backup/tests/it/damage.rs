@@ -457,3 +457,16 @@ fn a_salvage_stops_at_a_pack_that_is_denied_with_its_index() {
     };
     assert!(reason.contains("owner and permissions"), "{reason}");
 }
+
+#[test]
+fn a_backup_whose_descriptions_are_denied_is_not_called_damaged() {
+    let mut vault = Vault::new();
+    let backup = vault.store(&Disk::new(1, MIB, &[(0, 4096)]), "");
+    for folder in ["snapshots", "receipts"] {
+        fs::set_permissions(&vault.files(folder)[0], Permissions::from_mode(0o000)).unwrap();
+    }
+    let Some(Output::Failure(reason)) = vault.run_unprivileged(Work::Read(backup)) else {
+        panic!("no refusal")
+    };
+    assert!(reason.contains("owner and permissions"), "{reason}");
+}
