@@ -226,6 +226,16 @@ impl Catalog {
         entries
     }
 
+    /// The listed files that are corrupt, denied, or gone since.
+    pub fn unreadable(&self) -> impl Iterator<Item = Id> {
+        self.listed.iter().copied().filter(|id| !self.snapshots.contains_key(id))
+    }
+
+    /// Some: it lacks a backup because access was denied. It must have been loaded just now.
+    pub fn take_refusal(&self) -> Option<Error> {
+        self.unreadable().next().and_then(|_| self.repository.store.refusal.lock().take())
+    }
+
     /// Newest first.
     pub fn all(&self) -> Vec<Entry> {
         self.mentioning(OWN_TAG)

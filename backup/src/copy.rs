@@ -43,8 +43,17 @@ impl Identity {
 pub fn all(source: &Repository, target: &Repository, channel: &mut Channel<'_>) -> Result<JobResult> {
     let lock = Lock::take(target, false, channel)?;
     let present = Catalog::load(target)?.all();
-    let backups = Catalog::load(source)?.all();
-    copy(source, target, &lock, &Vec::from_iter(&backups), &present, channel)?.into_result(0)
+    let originals = Catalog::load(source)?;
+    let refusal = originals.take_refusal();
+    let backups = originals.all();
+    let mut copied = copy(source, target, &lock, &Vec::from_iter(&backups), &present, channel)?;
+    refusal.map_or(Ok(()), Err)?;
+    for id in originals.unreadable() {
+        if source.store.size(&path(SNAPSHOTS, id))?.is_some() {
+            copied.damaged.push(short(id.to_hex().as_str()).to_owned());
+        }
+    }
+    copied.into_result(0)
 }
 
 /// Copies the plan's backups that the retention of its copies keeps, and heals the copies that are known to be damaged. It outputs
@@ -62,7 +71,9 @@ pub fn of_plan(
             || job.retention.as_ref().is_some_and(|approval| approval.is_continued)
     };
     let present: Vec<Entry> = catalog.all().into_iter().filter(is_own).collect();
-    let mut backups = Catalog::load(source)?.all();
+    let originals = Catalog::load(source)?;
+    let refusal = originals.take_refusal();
+    let mut backups = originals.all();
     backups.retain(|entry| entry.backup.cluster_id == job.cluster_id && entry.backup.plan == job.plan);
     let is_damaged =
         |entry: &Entry| [source, target].iter().any(|side| side.damaged_backups.contains(&entry.backup.id));
@@ -98,6 +109,7 @@ pub fn of_plan(
     if let Some(newest) = now_present.iter().find(is_kept) {
         channel.send(Output::Backup(newest.backup.clone()))?;
     }
+    refusal.map_or(Ok(()), Err)?;
     copied.into_result(expired.len())
 }
 

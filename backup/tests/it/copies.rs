@@ -9,7 +9,7 @@ use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::job_output::Output;
 use pvc_proto::internal::v1::{Approval, CopyPlanJob, JobResult};
 
-use crate::vault::{CLUSTER, Disk, MIB, PLAN, Vault, retention};
+use crate::vault::{CLUSTER, Disk, MIB, PLAN, Vault, flip_a_bit, retention};
 
 fn copy(source: &Vault, target: &Vault) -> Result<String> {
     Ok(target.run(Work::Copy(source.access.clone()), [])?.0.summary)
@@ -121,4 +121,26 @@ fn a_denied_pack_holds_back_only_its_own_backup() {
     let [first, second] = &target.ids()[..] else { panic!("two backups can be read: {:?}", target.ids()) };
     target.has(first, &oldest);
     target.has(second, &newest);
+}
+
+#[test]
+fn a_copy_fails_if_it_leaves_out_a_snapshot_file_that_it_cannot_read() {
+    let mut source = Vault::new();
+    let target = Vault::new();
+    source.access.cache_dir.clear();
+    let readable = Disk::new(1, MIB, &[(0, 4096)]);
+    source.store(&readable, "");
+    let id = source.store(&Disk::new(2, MIB, &[(0, 4096)]), "");
+    let file = source.path().join("snapshots").join(&id);
+    std::fs::set_permissions(&file, Permissions::from_mode(0o000)).unwrap();
+    for work in [Work::Copy(source.access.clone()), plan_job(&source, "3")] {
+        let Some(Output::Failure(reason)) = target.run_unprivileged(work) else { panic!("no refusal") };
+        assert!(reason.contains("owner and permissions"), "{reason}");
+    }
+    target.has(&target.ids()[0], &readable);
+
+    std::fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
+    flip_a_bit(&file);
+    let error = copy(&source, &target).unwrap_err().to_string();
+    assert!(error.contains(&id[..8]), "{error}");
 }
