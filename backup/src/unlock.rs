@@ -86,7 +86,7 @@ fn master_key(store: &Store, password: &str) -> Result<MasterKey> {
         }
     }
     Err(match corrupt {
-        Some(path) => Error::CorruptKey { location, path },
+        Some(path) => store.refusal.lock().take().unwrap_or(Error::CorruptKey { location, path }),
         None => Error::WrongKey(location),
     })
 }

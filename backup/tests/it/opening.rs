@@ -1,10 +1,12 @@
 //! Nothing is written to a location that is not the repository.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 
 use pvc_backup::Error;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::job_output::Output;
 use pvc_proto::internal::v1::{JobMark, RepositorySecrets};
 
 use crate::vault::{Disk, MIB, Vault, approved, files_in};
@@ -78,4 +80,13 @@ fn a_backup_whose_new_files_have_vanished_is_not_listed() {
         assert!(matches!(written, Err(Error::Vanished(_))), "{written:?}");
         assert_eq!(vault.ids().len(), 0);
     }
+}
+
+#[test]
+fn a_denied_key_file_is_not_called_corrupt() {
+    let mut vault = Vault::new();
+    vault.access.secrets.as_mut().unwrap().master_key.clear();
+    fs::set_permissions(&vault.files("keys")[0], Permissions::from_mode(0o000)).unwrap();
+    let Some(Output::Failure(reason)) = vault.run_unprivileged(OPEN) else { panic!("no refusal") };
+    assert!(reason.contains("owner and permissions"), "{reason}");
 }
