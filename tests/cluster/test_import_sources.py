@@ -273,3 +273,9 @@ def test_one_map_for_many_vms(hosts: Cluster) -> None:
     refused("vm import --map site/map.yaml a.conf", "unknown field")
     for vm in "abc":
         pvc(f"vm remove {vm}")
+
+
+def test_two_domains_do_not_get_one_file(hosts: Cluster) -> None:
+    Path("a.xml").write_text(DOMAIN)
+    Path("b.xml").write_text(DOMAIN.replace(">a<", ">b<").replace("/images/", "/others/"))
+    refused("vm import a.xml b.xml --dry-run", "also taken for the VM of a.xml")

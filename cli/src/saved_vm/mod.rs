@@ -180,6 +180,15 @@ impl SavedVm {
         }
     }
 
+    /// The files of a libvirt domain, without its CDs. They are found by name alone, which may be that of another VM's file too.
+    pub fn files_of_domain(&self, plan: &VmImportPlan) -> Vec<PathBuf> {
+        if ending(&self.descriptor) != "xml" {
+            return Vec::new();
+        }
+        let parts = plan.files.iter().flat_map(|file| &file.parts).filter(|part| ending(&part.file) != "iso");
+        parts.filter_map(|part| self.path_of(&part.file)?.canonicalize().ok()).collect()
+    }
+
     /// One file of the import's task.
     pub fn source(&mut self, name: &str, parts: &[FilePart]) -> Result<Source, Failure> {
         let mut opened = Vec::new();

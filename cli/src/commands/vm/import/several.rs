@@ -1,7 +1,7 @@
 //! Imports several VMs, one after the other, and ends with a summary. One that fails does not stop the others.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use pvc_import::RUNNING_SOURCE;
 use pvc_proto::v1::{Vm, VmImportPlan};
@@ -46,6 +46,8 @@ struct Summary {
     vms: Vec<Vm>,
     /// By the names of their VMs. A second source of a name could pass for the first one's continuation.
     sources: BTreeMap<String, String>,
+    /// The source that has each file of a libvirt domain.
+    owners: BTreeMap<PathBuf, String>,
     /// Of the first failure.
     exit: Option<Exit>,
     is_stopped: bool,
@@ -68,6 +70,7 @@ impl Summary {
             return Err(failure.rule("name-taken").help("import it alone, with --name"));
         }
         self.sources.insert(outcome.vm.clone(), outcome.source.clone());
+        self.refuse_shared(prepared.saved.files_of_domain(&prepared.plan), &outcome.source)?;
         let running = prepared.plan.settings.iter().find(|setting| setting.name == RUNNING_SOURCE);
         outcome.note = running.map(|setting| setting.detail.clone()).unwrap_or_default();
         if !import.dry_run {
@@ -84,6 +87,19 @@ impl Summary {
         let obstacle = plan.obstacles.first().cloned();
         self.plans.push(plan);
         obstacle.map_or(Ok(()), |detail| Err(Failure { detail, ..Failure::only_exit(Exit::Refused) }))
+    }
+
+    fn refuse_shared(&mut self, files: Vec<PathBuf>, source: &str) -> Result<(), Failure> {
+        for file in files {
+            let first = self.owners.entry(file.clone()).or_insert_with(|| source.to_owned());
+            if first.as_str() != source {
+                let detail = format!("{} is also taken for the VM of {first}", file.display());
+                return Err(Failure::new(Exit::Refused, source, detail)
+                    .rule("file-of-one-disk")
+                    .help("check whose file it is, and keep each VM in a directory of its own"));
+            }
+        }
+        Ok(())
     }
 
     fn note(&mut self, cx: &mut Context<'_>, result: Result<(), Failure>, outcome: &mut Outcome) {
