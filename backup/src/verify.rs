@@ -156,6 +156,8 @@ pub fn examine(
         // The backups that have ended meanwhile may need these packs too.
         roots = Roots::read(repository)?;
         index = Index::load_checked(repository)?;
+        // S3 denies even the size of a denied pack, but lists it.
+        index.stored_packs()?;
     }
     index.distrusted.clone_from(&damaged);
     let broken = Walk::new(&index).broken(&roots)?;
