@@ -33,8 +33,6 @@ const SAVE_EVERY: Duration = Duration::from_secs(10);
 const OFF_SECONDS_MIN: u64 = 20;
 /// A new leader asks for the missing voters within this time.
 const MISSED_KEPT: Duration = Duration::from_secs(30);
-/// The first leader after an outage may be deposed within this time, before it has recorded the outage.
-const DEPOSED_WITHIN: Duration = Duration::from_secs(10);
 const READERS_MAX: usize = 100;
 const READER_SECONDS: u64 = 3600;
 
@@ -215,14 +213,6 @@ async fn missed_by_a_witness(shared: &Shared) -> BTreeSet<Name> {
     witness.iter().flat_map(|look| &look.missed).filter_map(|name| name.parse().ok()).collect()
 }
 
-/// Who was missing, if this coordinator and the others that have seen an outage are a majority. None: it may have been cut off alone.
-fn missed_by_majority(looks: &[Result<PeerLook, Status>]) -> Option<BTreeSet<Name>> {
-    let witnesses: Vec<_> = looks.iter().flatten().filter(|look| !look.missed.is_empty()).collect();
-    let is_majority = (witnesses.len() + 1) * 2 > looks.len() + 1;
-    let witness = witnesses.first().filter(|_| is_majority)?;
-    Some(witness.missed.iter().filter_map(|name| name.parse().ok()).collect())
-}
-
 async fn save(file: &Path, time: Timestamp) {
     let file = file.to_owned();
     // The store reports a failing disk.
@@ -238,8 +228,6 @@ pub async fn watch_quorum(shared: Shared, file: PathBuf) {
     let mut was_off = saved.filter(|time| time.plus_seconds(OFF_SECONDS_MIN) <= shared.wall_now());
     let (mut contact, mut saved_at) = ((Instant::now(), saved.unwrap_or(shared.wall_now())), None::<Instant>);
     let mut was_lost = false;
-    // An outage after which another coordinator led: when that was seen, and when the outage began.
-    let mut left_to_other = None::<(Instant, Timestamp)>;
     while shared.closing.run_until_cancelled(sleep(TICK)).await.is_some() {
         if !shared.core.store().in_contact() {
             if contact.0.elapsed() >= LOST_AFTER && !shared.core.world().nodes.is_empty() {
@@ -255,9 +243,9 @@ pub async fn watch_quorum(shared: Shared, file: PathBuf) {
         *shared.quorum.outage.lock() = None;
         // A leader has all committed entries, among them that of its own absence. So its last contact is that of the cluster.
         let leads = shared.core.store().status().borrow().role == raft_store::Role::Leader;
-        let has_missed = was_off.is_some() || was_lost;
-        if leads && has_missed {
+        if leads && (was_off.is_some() || was_lost) {
             let mut missing = if was_off.is_some() { BTreeSet::new() } else { shared.quorum.missed() };
+            // A coordinator that was frozen has missed nobody.
             if missing.is_empty() {
                 missing = missed_by_a_witness(&shared).await;
             }
@@ -269,37 +257,11 @@ pub async fn watch_quorum(shared: Shared, file: PathBuf) {
             {
                 continue;
             }
-        } else if has_missed {
-            left_to_other = Some((Instant::now(), contact.1));
-        } else if let Some((seen, lost)) = left_to_other.take_if(|_| leads)
-            && seen.elapsed() < DEPOSED_WITHIN
-            && let Some(missing) = missed_by_majority(&look_at_others(&shared).await.1)
-        {
-            drop(shared.core.submit(Command::QuorumIsBack { lost, missing }, ACTOR, None).await);
         }
         (contact, was_off, was_lost) = ((Instant::now(), shared.wall_now()), None, false);
         if saved_at.is_none_or(|at| at.elapsed() >= SAVE_EVERY) {
             save(&file, contact.1).await;
             saved_at = Some(Instant::now());
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn answer(missed: &[&str]) -> PeerLook {
-        PeerLook { has_leader: true, missed: missed.iter().map(ToString::to_string).collect() }
-    }
-
-    #[test]
-    fn an_outage_is_the_clusters_if_a_majority_has_seen_it() {
-        let count = |looks: &[Result<PeerLook, Status>]| missed_by_majority(looks).map(|names| names.len());
-        assert_eq!(count(&[Ok(answer(&[])), Ok(answer(&[]))]), None, "it was cut off alone");
-        assert_eq!(count(&[Err(Status::unavailable("off")), Ok(answer(&["hv1", "hv2"]))]), Some(2));
-        let minority =
-            [Ok(answer(&["hv3", "hv4", "hv5"])), Ok(answer(&[])), Ok(answer(&[])), Ok(answer(&[]))];
-        assert_eq!(count(&minority), None);
     }
 }
