@@ -184,8 +184,8 @@ fn read_firmware(machine: &mut Machine, os: &Element, files: Option<&Files<'_>>)
     let loader = value(os, "loader");
     let has_flash = attribute(os, "firmware") == "efi" || attribute_of(os, "loader", "type") == "pflash";
     // As a ROM, OVMF allows internal snapshots. It then has no keys.
-    let is_efi =
-        has_flash || ["ovmf", "edk2", "efi"].iter().any(|word| loader.to_lowercase().contains(*word));
+    let is_efi = has_flash
+        || ["ovmf", "edk2", "uefi", "qemu-efi"].iter().any(|word| loader.to_lowercase().contains(*word));
     let is_enrolled = |feature: &&Element| {
         attribute(feature, "name") == "enrolled-keys" && is_true(attribute(feature, "enabled"))
     };
