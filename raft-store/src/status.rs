@@ -16,6 +16,8 @@ use crate::store::Inner;
 use crate::transaction::Revision;
 use crate::watch::WatchEnd;
 
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Role {
     /// Receives entries and does not vote.
@@ -116,6 +118,8 @@ pub struct Status {
     /// This is no alarm by itself, because a disk has room for a long log. It should be reported if it lasts.
     pub log_held: Option<LogHeld>,
     pub fsync: FsyncFigures,
+    /// On the leader: since when entries wait, and none was applied.
+    pub waiting_since: Option<Instant>,
 }
 
 impl Status {
@@ -123,10 +127,24 @@ impl Status {
     fn without_figures(&self) -> Status {
         let mut rest = self.clone();
         rest.fsync = FsyncFigures::default();
+        rest.waiting_since = None;
         for member in &mut rest.members {
             member.silent_for = None;
         }
         rest
+    }
+
+    /// Whether this member leads, and has committed nothing for long although entries wait. If its own disk hangs and the other
+    /// voters are no quorum, it stays the leader, because they still answer its heartbeats.
+    pub fn is_stalled(&self) -> bool {
+        self.waiting_since.is_some_and(|since| since.elapsed() >= STALL_TIMEOUT)
+    }
+
+    fn waiting_since_after(&self, old: &Status) -> Option<Instant> {
+        let stored = self.members.iter().filter_map(|known| known.matched);
+        let waits = self.role == Role::Leader && stored.fold(self.last_log, u64::max) > self.applied;
+        let continued = old.waiting_since.filter(|_| old.applied == self.applied);
+        waits.then(|| continued.unwrap_or_else(Instant::now))
     }
 
     /// On the leader: the eligible voter with the longest log, of the others that answer.
@@ -210,6 +228,7 @@ fn status_of(metrics: &Metrics, inner: &Inner) -> Status {
         alarms,
         log_held,
         fsync: inner.figures.read(),
+        waiting_since: None,
     }
 }
 
@@ -244,7 +263,7 @@ pub(crate) async fn follow(inner: Arc<Inner>, mut closing: watch::Receiver<bool>
         inner.leadership.send_if_modified(|old| std::mem::replace(old, leadership) != leadership);
         inner.status.send_if_modified(|old| {
             let changed = old.without_figures() != status.without_figures();
-            *old = status;
+            *old = Status { waiting_since: status.waiting_since_after(old), ..status };
             changed
         });
         if fatal {

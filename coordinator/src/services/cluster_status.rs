@@ -14,6 +14,7 @@ use pvc_proto::convert::awaited_nodes;
 use pvc_proto::v1;
 use raft_store::{MemberId, Status as StoreStatus};
 
+use super::quorum::STALLED;
 use super::shared::Shared;
 use crate::core::controllers::failures::{FAILED_VMS, FAILED_VOLUMES, UNFIT_NODE, has_stayed_on};
 use crate::core::member_name;
@@ -205,6 +206,8 @@ impl Problems {
             self.tell("no coordinator leads: nothing can be changed until a quorum of them is up".to_owned());
         } else if shared.core.leading().is_some() && !shared.core.store().quorum_acked_within(QUORUM_HEARD) {
             self.tell("the leader does not reach a quorum of the voters: nothing can be changed".to_owned());
+        } else if store.is_stalled() {
+            self.tell(STALLED.to_owned());
         }
         let has_fault = |node: &str| {
             let of_node = |fault: &pvc_model::Fault| fault.subject.strip_prefix("node/") == Some(node);

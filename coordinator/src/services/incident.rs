@@ -11,6 +11,7 @@ use tonic::{Request, Response};
 
 use super::answers::Answers;
 use super::objects::{Reply, Shown};
+use super::quorum::{STALLED, is_stalled};
 use super::shared::Shared;
 use super::{states, support};
 
@@ -41,12 +42,12 @@ impl IncidentService for Incidents {
     }
 
     async fn check_cluster(&self, _: Request<v1::CheckClusterRequest>) -> Reply<v1::ClusterCheck> {
-        let check = match self.0.quorum.outage(&self.0).filter(|outage| !outage.others_have_leader) {
-            Some(outage) => v1::ClusterCheck {
-                severity: v1::Severity::Critical.into(),
-                summary: outage.message(&self.0.node),
-                figures: [].into(),
-            },
+        let outage = self.0.quorum.outage(&self.0).filter(|outage| !outage.others_have_leader);
+        let stall = || is_stalled(&self.0).then(|| STALLED.to_owned());
+        let check = match outage.map(|outage| outage.message(&self.0.node)).or_else(stall) {
+            Some(summary) => {
+                v1::ClusterCheck { severity: v1::Severity::Critical.into(), summary, figures: [].into() }
+            }
             None => check(&self.0, &self.0.world(0).await?),
         };
         Ok(Response::new(check))

@@ -33,6 +33,8 @@ const SAVE_EVERY: Duration = Duration::from_secs(10);
 const OFF_SECONDS_MIN: u64 = 20;
 /// A new leader asks for the missing voters within this time.
 const MISSED_KEPT: Duration = Duration::from_secs(30);
+pub(super) const STALLED: &str =
+    "nothing can be changed, because too many coordinators are down or have a disk that hangs";
 const READERS_MAX: usize = 100;
 const READER_SECONDS: u64 = 3600;
 
@@ -211,6 +213,11 @@ async fn missed_by_a_witness(shared: &Shared) -> BTreeSet<Name> {
     let (_, looks) = look_at_others(shared).await;
     let witness = looks.into_iter().flatten().find(|look| !look.missed.is_empty());
     witness.iter().flat_map(|look| &look.missed).filter_map(|name| name.parse().ok()).collect()
+}
+
+/// Only the leader knows that.
+pub(super) fn is_stalled(shared: &Shared) -> bool {
+    shared.core.store().status().borrow().is_stalled()
 }
 
 async fn save(file: &Path, time: Timestamp) {

@@ -193,6 +193,27 @@ async fn a_dead_voter_is_no_successor_although_its_log_is_complete() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_with_a_hung_disk_and_one_follower_is_stalled() {
+    let cluster = Cluster::of(3).await;
+    cluster.settle().await;
+    let (leader, term) = cluster.leader().await;
+    let own = leader.options().me.id;
+    let is_stalled_after = async |seconds| {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        leader.status().borrow().is_stalled()
+    };
+    cluster.crash(own % 3 + 1).await;
+    assert!(!is_stalled_after(30).await, "it is idle");
+    cluster.disks[&own].set_sync_delay(Duration::from_secs(40));
+    let writer = leader.clone();
+    tokio::spawn(async move { writer.propose(term, vec![put("a", "1")], 1_000_000).await });
+    assert!(!is_stalled_after(15).await);
+    assert!(is_stalled_after(10).await);
+    cluster.disks[&own].set_sync_delay(Duration::ZERO);
+    assert!(!is_stalled_after(20).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_voter_that_lost_its_disk_is_told_from_one_that_kept_it() {
     let mut cluster = Cluster::of(3).await;
     cluster.settle().await;

@@ -14,10 +14,9 @@ use pvc_model::{Command, Name, Timestamp, Uid, World};
 use tokio::time::{Instant, sleep};
 
 use super::delivery::{QUORUM, deliver, deliver_by, deliver_queued, problem, takes_single_items};
-use super::stall::Stall;
 use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::outside::OutsideError;
-use crate::services::quorum::Outage;
+use crate::services::quorum::{Outage, STALLED, is_stalled};
 use crate::services::shared::Shared;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -134,14 +133,13 @@ async fn keep_sending(shared: Shared, name: Name, blocker: Blocker) {
     let mut pause = TICK / 2;
     // Each failure gives the turn to the next coordinator, which may have a better way to the server.
     let mut turn = 0;
-    let mut stall = Stall::default();
     loop {
         sleep(std::mem::replace(&mut pause, TICK / 2)).await;
         let Some(notifier) = find(&shared, &name) else { continue };
         let numbers: Vec<u64> = match notifier.spec.kind {
             // A deposed leader must not say that all is well.
             NotifierKind::Heartbeat => {
-                let is_well = shared.core.store().in_contact() && !is_stalled(&shared, &mut stall);
+                let is_well = shared.core.store().in_contact() && !is_stalled(&shared);
                 Vec::from_iter(is_well.then_some(0))
             }
             _ => notifier.status.queue.iter().map(|message| message.number).collect(),
@@ -233,19 +231,13 @@ async fn keep_warning(shared: &Shared, name: &Name) {
     }
 }
 
-fn is_stalled(shared: &Shared, stall: &mut Stall) -> bool {
-    let status = shared.core.store().status();
-    let status = status.borrow();
-    stall.is_shown_by(&status, Instant::now())
-}
-
+/// No fault can be stored during a stall, so the leader sends the message itself.
 async fn keep_warning_of_stall(shared: &Shared, name: &Name) {
-    let mut stall = Stall::default();
     // The last entry that was applied before the stall that was announced.
     let mut announced = None::<u64>;
     loop {
         sleep(TICK).await;
-        let has_stalled = is_stalled(shared, &mut stall) && shared.core.store().in_contact();
+        let has_stalled = is_stalled(shared) && shared.core.store().in_contact();
         let applied = shared.core.store().status().borrow().applied;
         let notifier = find(shared, name).filter(|notifier| notifier.spec.kind != NotifierKind::Heartbeat);
         let is_news = announced.map_or(has_stalled, |before| applied > before);
@@ -263,9 +255,9 @@ async fn keep_warning_of_stall(shared: &Shared, name: &Name) {
 
 fn stall_item(shared: &Shared, ended: bool) -> Item {
     let title = if ended {
-        "The cluster stores changes again"
+        "The cluster stores changes again".to_owned()
     } else {
-        "The cluster stores no changes: too many coordinators are down or have a disk that hangs"
+        format!("Action needed: {STALLED}")
     };
     let help = "Until that is repaired, no VM is recovered. `pvc status --verbose` shows the coordinators.";
     Item {
@@ -273,7 +265,7 @@ fn stall_item(shared: &Shared, ended: bool) -> Item {
         severity: Severity::Critical,
         ended,
         time: shared.wall_now(),
-        title: title.to_owned(),
+        title,
         text: if ended { String::new() } else { help.to_owned() },
     }
 }

@@ -4,7 +4,6 @@ mod delivery;
 mod driver;
 mod message;
 mod settings;
-mod stall;
 mod template;
 mod update;
 
