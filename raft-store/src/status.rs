@@ -118,7 +118,7 @@ pub struct Status {
     /// This is no alarm by itself, because a disk has room for a long log. It should be reported if it lasts.
     pub log_held: Option<LogHeld>,
     pub fsync: FsyncFigures,
-    /// On the leader: since when entries wait, and none was applied.
+    /// Since when entries wait, and none was applied.
     pub waiting_since: Option<Instant>,
 }
 
@@ -134,15 +134,15 @@ impl Status {
         rest
     }
 
-    /// Whether this member leads, and has committed nothing for long although entries wait. If its own disk hangs and the other
-    /// voters are no quorum, it stays the leader, because they still answer its heartbeats.
+    /// Whether nothing was applied for long although entries wait. A leader whose disk hangs stays the leader while the other
+    /// voters are no quorum, because they still answer its heartbeats. On a follower, the cause may be that follower alone.
     pub fn is_stalled(&self) -> bool {
         self.waiting_since.is_some_and(|since| since.elapsed() >= STALL_TIMEOUT)
     }
 
     fn waiting_since_after(&self, old: &Status) -> Option<Instant> {
         let stored = self.members.iter().filter_map(|known| known.matched);
-        let waits = self.role == Role::Leader && stored.fold(self.last_log, u64::max) > self.applied;
+        let waits = stored.fold(self.last_log, u64::max) > self.applied;
         let continued = old.waiting_since.filter(|_| old.applied == self.applied);
         waits.then(|| continued.unwrap_or_else(Instant::now))
     }

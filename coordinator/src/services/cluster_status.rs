@@ -206,7 +206,7 @@ impl Problems {
             self.tell("no coordinator leads: nothing can be changed until a quorum of them is up".to_owned());
         } else if shared.core.leading().is_some() && !shared.core.store().quorum_acked_within(QUORUM_HEARD) {
             self.tell("the leader does not reach a quorum of the voters: nothing can be changed".to_owned());
-        } else if store.is_stalled() {
+        } else if shared.core.leading().is_some() && store.is_stalled() {
             self.tell(STALLED.to_owned());
         }
         let has_fault = |node: &str| {

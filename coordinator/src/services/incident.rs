@@ -11,7 +11,7 @@ use tonic::{Request, Response};
 
 use super::answers::Answers;
 use super::objects::{Reply, Shown};
-use super::quorum::{STALLED, is_stalled};
+use super::quorum::STALLED;
 use super::shared::Shared;
 use super::{states, support};
 
@@ -42,12 +42,12 @@ impl IncidentService for Incidents {
     }
 
     async fn check_cluster(&self, _: Request<v1::CheckClusterRequest>) -> Reply<v1::ClusterCheck> {
-        let outage = self.0.quorum.outage(&self.0).filter(|outage| !outage.others_have_leader);
-        let stall = || is_stalled(&self.0).then(|| STALLED.to_owned());
-        let check = match outage.map(|outage| outage.message(&self.0.node)).or_else(stall) {
-            Some(summary) => {
-                v1::ClusterCheck { severity: v1::Severity::Critical.into(), summary, figures: [].into() }
-            }
+        let check = match self.0.quorum.outage(&self.0).filter(|outage| !outage.others_have_leader) {
+            Some(outage) => v1::ClusterCheck {
+                severity: v1::Severity::Critical.into(),
+                summary: outage.message(&self.0.node),
+                figures: [].into(),
+            },
             None => check(&self.0, &self.0.world(0).await?),
         };
         Ok(Response::new(check))
@@ -89,6 +89,11 @@ fn check(shared: &Shared, world: &World) -> v1::ClusterCheck {
             .problem()
             .map(|_| (Severity::Warning, format!("{} can't write its audit log", shared.node))),
     );
+    // The world has all that is committed. If later entries still wait here, then the leader can't commit them.
+    let store = shared.core.store().status().borrow().clone();
+    if store.is_stalled() && store.applied >= world.revision {
+        problems.push((Severity::Critical, STALLED.to_owned()));
+    }
     problems.sort_by_key(|(severity, _)| std::cmp::Reverse(*severity));
     let (severity, mut seen) =
         (problems.first().map(|(severity, _)| *severity), std::collections::HashSet::new());

@@ -215,11 +215,6 @@ async fn missed_by_a_witness(shared: &Shared) -> BTreeSet<Name> {
     witness.iter().flat_map(|look| &look.missed).filter_map(|name| name.parse().ok()).collect()
 }
 
-/// Only the leader knows that.
-pub(super) fn is_stalled(shared: &Shared) -> bool {
-    shared.core.store().status().borrow().is_stalled()
-}
-
 async fn save(file: &Path, time: Timestamp) {
     let file = file.to_owned();
     // The store reports a failing disk.

@@ -209,6 +209,7 @@ async fn a_leader_with_a_hung_disk_and_one_follower_is_stalled() {
     tokio::spawn(async move { writer.propose(term, vec![put("a", "1")], 1_000_000).await });
     assert!(!is_stalled_after(15).await);
     assert!(is_stalled_after(10).await);
+    assert!(cluster.store((own + 1) % 3 + 1).status().borrow().is_stalled(), "the follower sees it too");
     cluster.disks[&own].set_sync_delay(Duration::ZERO);
     assert!(!is_stalled_after(20).await);
 }

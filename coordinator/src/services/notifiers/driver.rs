@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::delivery::{QUORUM, deliver, deliver_by, deliver_queued, problem, takes_single_items};
 use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::outside::OutsideError;
-use crate::services::quorum::{Outage, STALLED, is_stalled};
+use crate::services::quorum::{Outage, STALLED};
 use crate::services::shared::Shared;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -229,6 +229,10 @@ async fn keep_warning(shared: &Shared, name: &Name) {
             }
         }
     }
+}
+
+fn is_stalled(shared: &Shared) -> bool {
+    shared.core.leading().is_some() && shared.core.store().status().borrow().is_stalled()
 }
 
 /// No fault can be stored during a stall, so the leader sends the message itself.
