@@ -96,7 +96,7 @@ impl Summary {
                 let detail = format!("{} is also taken for the VM of {first}", file.display());
                 return Err(Failure::new(Exit::Refused, source, detail)
                     .rule("file-of-one-disk")
-                    .help("check whose file it is, and keep each VM in a directory of its own"));
+                    .help("keep each VM in a directory of its own; if both may have this file, import them separately"));
             }
         }
         Ok(())
