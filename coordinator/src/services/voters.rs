@@ -147,7 +147,12 @@ pub(super) async fn hand_over(shared: &Shared, to: Option<&Name>) -> Result<(), 
     let over = statuses.wait_for(|now| {
         now.role != Role::Leader && now.leader.as_ref().is_some_and(|leader| leader.id != own)
     });
+    let over = async { over.await.map(|now| now.leader.as_ref().map(|leader| leader.id)) };
     match tokio::time::timeout(HAND_OVER_PATIENCE, over).await {
+        // Another voter has won the election. The caller repeats the request there.
+        Ok(Ok(leader)) if to.is_some() && leader != Some(target) => {
+            Err(status::not_leader(shared.leader().as_ref()))
+        }
         Ok(Ok(_)) => Ok(()),
         Ok(Err(_)) => Err(status::stopping()),
         Err(_) => {

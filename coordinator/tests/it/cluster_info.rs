@@ -147,6 +147,19 @@ async fn leadership_goes_where_it_is_asked_to() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_hand_over_to_a_voter_that_has_just_died_is_no_success() {
+    let api = TestApi::open().await;
+    let info = api.info().await;
+    let world = info.shared.core.world();
+    let member = |node: &str| world.nodes[&name(node)].status.member_id;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    api.cluster.kill(member("hv3")).await;
+    let refusal = info.transfer_leadership(transfer("hv3")).await.expect_err("hv3 does not lead");
+    // The other voter wins the election, or the old leader does.
+    assert!(["not-leader", "leader-handed-over"].contains(&rule(&refusal).as_str()), "{refusal:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_repeated_hand_over_leaves_the_new_leader_alone() {
     let api = TestApi::open().await;
     let first = api.leading().await.node.to_string();
