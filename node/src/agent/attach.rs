@@ -109,7 +109,11 @@ pub async fn attach(pools: &Pools, volume: &Volume) -> Result<DiskSource, Storag
 }
 
 pub(super) fn pool_of<'a>(pools: &'a Pools, volume: &Volume) -> Result<&'a dyn StorageDriver, StorageError> {
+    pool_named(pools, &volume.spec.pool)
+}
+
+pub(super) fn pool_named<'a>(pools: &'a Pools, name: &Name) -> Result<&'a dyn StorageDriver, StorageError> {
     let detail = || "it is not configured on this node".to_owned();
-    let missing = || StorageError::PoolUnusable { pool: volume.spec.pool.clone(), detail: detail() };
-    pools.get(&volume.spec.pool).map(AsRef::as_ref).ok_or_else(missing)
+    let missing = || StorageError::PoolUnusable { pool: name.clone(), detail: detail() };
+    pools.get(name).map(AsRef::as_ref).ok_or_else(missing)
 }

@@ -7,6 +7,7 @@ use pvc_model::disk_move::{DiskMove, DiskMovePhase, DiskMoveReport, Location};
 use pvc_model::{Uid, Vm};
 use tokio::time::timeout;
 
+use super::attach::pool_named;
 use super::guest_work::GuestDone;
 use super::link::WorkProgress;
 use super::room::{RoomWatch, Shortage};
@@ -122,9 +123,5 @@ async fn mirror(
 }
 
 async fn source(pools: &Pools, at: &Location) -> Result<DiskSource, StorageError> {
-    let missing = || StorageError::PoolUnusable {
-        pool: at.pool.clone(),
-        detail: "it is not configured on this node".to_owned(),
-    };
-    pools.get(&at.pool).ok_or_else(missing)?.attach(at.uid).await
+    pool_named(pools, &at.pool)?.attach(at.uid).await
 }
