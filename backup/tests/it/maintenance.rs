@@ -94,7 +94,8 @@ fn serve_elsewhere(vault: &Vault, id: &str) -> PathBuf {
     let socket = vault.path().with_file_name(&id[..8]);
     let listening = socket.clone();
     let server = std::thread::spawn(move || pvc_backup::serve(job, &listening));
-    while !socket.exists() {
+    // The file exists before the server listens.
+    while UnixStream::connect(&socket).is_err() {
         assert!(!server.is_finished(), "{:?}", server.join());
         std::thread::sleep(Duration::from_millis(20));
     }
