@@ -34,7 +34,7 @@ impl Known {
             return Ok(false);
         }
         match self.index.read(kind, id) {
-            Err(Error::Damaged(_) | Error::Refused { .. }) => Ok(true),
+            Err(Error::Damaged(_) | Error::Denied(_)) => Ok(true),
             read => read.map(|_| false),
         }
     }

@@ -13,6 +13,7 @@ use pvc_proto::v1::{Backup, BackupDisk};
 use rustic_core::Id;
 use serde::{Deserialize, Serialize};
 
+use crate::receipt::Receipt;
 use crate::repository::{Content, REQUESTS_AT_ONCE, Repository};
 use crate::store::{RECEIPTS, REMOVED, SNAPSHOTS, path, uptime};
 use crate::tree::disk_folder;
@@ -231,11 +232,6 @@ impl Catalog {
         self.listed.iter().copied().filter(|id| !self.snapshots.contains_key(id))
     }
 
-    /// Some: it lacks a backup because access was denied. It must have been loaded just now.
-    pub fn take_refusal(&self) -> Option<Error> {
-        self.unreadable().next().and_then(|_| self.repository.store.refusal.lock().take())
-    }
-
     /// Newest first.
     pub fn all(&self) -> Vec<Entry> {
         self.mentioning(OWN_TAG)
@@ -270,7 +266,7 @@ fn describe_lost(repository: &Repository, id: Id, is_corrupt: bool) -> Result<Op
     match one(repository, id.to_hex().as_str()) {
         Ok(entry) => Ok(Some(Backup { damaged: !is_corrupt, ..entry.backup })),
         Err(Error::NoBackup(_)) => Ok(None),
-        Err(Error::Damaged(_) | Error::Refused { .. }) => {
+        Err(Error::Damaged(_) | Error::Denied(_)) => {
             Ok(Some(Backup { id: id.to_hex().to_string(), damaged: true, ..Backup::default() }))
         }
         Err(error) => Err(error),
@@ -286,18 +282,15 @@ pub fn one(repository: &Repository, backup: &str) -> Result<Entry> {
     let id = parse_id(backup)?;
     let snapshot = match repository.load(SNAPSHOTS, id)? {
         Content::Intact(snapshot) => Some(snapshot),
-        lost => match receipt::read(&repository.store, &repository.cipher, id)? {
-            None if matches!(lost, Content::Missing) => {
-                return Err(Error::NoBackup(short(backup).to_owned()));
-            }
-            receipt => receipt.and_then(|receipt| receipt.snapshot),
+        lost => match (lost, receipt::read(&repository.store, &repository.cipher, id)?) {
+            (_, Some(Receipt { snapshot: Some(snapshot), .. })) => Some(snapshot),
+            (Content::Missing, None) => return Err(Error::NoBackup(short(backup).to_owned())),
+            (Content::Denied(denial), _) => return Err(Error::Denied(denial)),
+            _ => None,
         },
     };
     let entry = snapshot.and_then(|snapshot| Some(Entry { id, backup: described(id, &snapshot)?, snapshot }));
-    entry.ok_or_else(|| {
-        let refusal = repository.store.refusal.lock().take();
-        refusal.unwrap_or_else(|| Error::damaged(format!("{} is missing or corrupt", path(SNAPSHOTS, id))))
-    })
+    entry.ok_or_else(|| Error::damaged(format!("{} is missing or corrupt", path(SNAPSHOTS, id))))
 }
 
 /// For a guest that runs from the backup. A retention that was approved before its restore began, or that of another cluster, may

@@ -1,5 +1,6 @@
 //! Copies the backups of another repository. Each is listed only when all its data is durable, so a copy may be repeated.
 
+use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use rustic_core::repofile::BlobType;
 
 use crate::blobs::Blobs;
 use crate::catalog::{self, Catalog, Entry};
+use crate::error::Denial;
 use crate::index::{Index, LiveIndex};
 use crate::lock::Lock;
 use crate::repository::{REQUESTS_AT_ONCE, Repository};
@@ -43,17 +45,27 @@ impl Identity {
 pub fn all(source: &Repository, target: &Repository, channel: &mut Channel<'_>) -> Result<JobResult> {
     let lock = Lock::take(target, false, channel)?;
     let present = Catalog::load(target)?.all();
-    let originals = Catalog::load(source)?;
-    let refusal = originals.take_refusal();
-    let backups = originals.all();
-    let mut copied = copy(source, target, &lock, &Vec::from_iter(&backups), &present, channel)?;
-    refusal.map_or(Ok(()), Err)?;
-    for id in originals.unreadable() {
-        if source.store.size(&path(SNAPSHOTS, id))?.is_some() {
-            copied.damaged.push(short(id.to_hex().as_str()).to_owned());
+    let mut report = Report::default();
+    let backups = originals(source, &mut report)?;
+    copy(source, target, &lock, &Vec::from_iter(&backups), &present, &mut report, channel)?;
+    report.into_result(0)
+}
+
+/// The source's backups. A receipt stands in for a snapshot file that can't be read. Without one, the backup may be of any plan.
+fn originals(source: &Repository, report: &mut Report) -> Result<Vec<Entry>> {
+    let catalog = Catalog::load(source)?;
+    let mut backups = catalog.all();
+    for id in catalog.unreadable().map(|id| id.to_hex()) {
+        match catalog::one(source, id.as_str()) {
+            Ok(entry) => backups.push(entry),
+            Err(Error::NoBackup(_)) => {}
+            Err(Error::Damaged(_)) => report.damaged.push(short(id.as_str()).to_owned()),
+            Err(Error::Denied(denial)) => report.denial = Some(denial),
+            Err(error) => return Err(error),
         }
     }
-    copied.into_result(0)
+    backups.sort_by_key(|entry| Reverse((entry.snapshot.time, entry.id)));
+    Ok(backups)
 }
 
 /// Copies the plan's backups that the retention of its copies keeps, and heals the copies that are known to be damaged. It outputs
@@ -71,9 +83,8 @@ pub fn of_plan(
             || job.retention.as_ref().is_some_and(|approval| approval.is_continued)
     };
     let present: Vec<Entry> = catalog.all().into_iter().filter(is_own).collect();
-    let originals = Catalog::load(source)?;
-    let refusal = originals.take_refusal();
-    let mut backups = originals.all();
+    let mut report = Report::default();
+    let mut backups = originals(source, &mut report)?;
     backups.retain(|entry| entry.backup.cluster_id == job.cluster_id && entry.backup.plan == job.plan);
     let is_damaged =
         |entry: &Entry| [source, target].iter().any(|side| side.damaged_backups.contains(&entry.backup.id));
@@ -87,8 +98,8 @@ pub fn of_plan(
         Some(copy) => is_damaged(copy),
         None => !unwanted.contains(&entry.id),
     };
-    let copied =
-        copy(source, target, &lock, &Vec::from_iter(backups.iter().filter(is_wanted)), &present, channel)?;
+    let wanted = Vec::from_iter(backups.iter().filter(is_wanted));
+    copy(source, target, &lock, &wanted, &present, &mut report, channel)?;
 
     // A restore may have begun meanwhile.
     channel.send(Output::Written(JobMark {}))?;
@@ -109,8 +120,7 @@ pub fn of_plan(
     if let Some(newest) = now_present.iter().find(is_kept) {
         channel.send(Output::Backup(newest.backup.clone()))?;
     }
-    refusal.map_or(Ok(()), Err)?;
-    copied.into_result(expired.len())
+    report.into_result(expired.len())
 }
 
 fn expired<'e>(
@@ -129,11 +139,12 @@ fn expired<'e>(
 }
 
 #[derive(Default)]
-struct Copied {
+struct Report {
     count: usize,
     stored_bytes: u64,
     /// The backups that could not be read.
     damaged: Vec<String>,
+    denial: Option<Denial>,
 }
 
 /// `present`: the target's backups. The source is not locked, so a slow copy does not hold up its prune.
@@ -143,8 +154,9 @@ fn copy(
     lock: &Lock,
     backups: &[&Entry],
     present: &[Entry],
+    report: &mut Report,
     channel: &mut Channel<'_>,
-) -> Result<Copied> {
+) -> Result<()> {
     let present: HashSet<Identity> = present.iter().map(Identity::of).collect();
     let mut copier = Copier {
         source: Arc::new(LiveIndex::load(source)?),
@@ -153,8 +165,6 @@ fn copy(
     };
     let known = copier.blobs.known();
     let mut in_target = Walk::new(known.index());
-    let mut copied = Copied::default();
-    let mut refusal = None;
     for (number, entry) in backups.iter().enumerate() {
         let is_listed = present.contains(&Identity::of(entry));
         if is_listed && in_target.size(entry.snapshot.tree)?.is_some() {
@@ -167,7 +177,7 @@ fn copy(
                 let has_expired = source.store.size(&path(SNAPSHOTS, entry.id))?.is_none();
                 if !has_expired {
                     let Backup { id, subject, .. } = entry.backup.clone();
-                    copied.damaged.push(format!("{subject}@{}", short(&id)));
+                    report.damaged.push(format!("{subject}@{}", short(&id)));
                     let backup = Some(DamagedBackup { id, subject });
                     channel.send(Output::SourceDamage(SourceDamage {
                         backup,
@@ -176,8 +186,8 @@ fn copy(
                 }
                 continue;
             }
-            Err(error @ Error::Refused { .. }) => {
-                refusal = Some(error);
+            Err(Error::Denied(denial)) => {
+                report.denial = Some(denial);
                 continue;
             }
             result => result?,
@@ -188,13 +198,17 @@ fn copy(
         if !is_listed {
             catalog::publish(target, &entry.snapshot, &entry.backup.subject)?;
         }
-        copied.count += 1;
+        report.count += 1;
     }
-    refusal.map_or(Ok(Copied { stored_bytes: copier.blobs.packer.stored_bytes, ..copied }), Err)
+    report.stored_bytes = copier.blobs.packer.stored_bytes;
+    Ok(())
 }
 
-impl Copied {
+impl Report {
     fn into_result(self, expired: usize) -> Result<JobResult> {
+        if let Some(denial) = self.denial {
+            return Err(Error::Denied(denial));
+        }
         let mut summary =
             format!("{} copied, {} stored", counted(self.count, "backup"), show_bytes(self.stored_bytes));
         if expired > 0 {
@@ -236,7 +250,7 @@ impl Copier {
             let mut failure = Ok(());
             for sealed in window::map(chunks, REQUESTS_AT_ONCE, read) {
                 match sealed {
-                    Err(error @ (Error::Damaged(_) | Error::Refused { .. })) => failure = Err(error),
+                    Err(error @ (Error::Damaged(_) | Error::Denied(_))) => failure = Err(error),
                     sealed => drop(self.blobs.pack(sealed?)?),
                 }
             }

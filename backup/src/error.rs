@@ -41,9 +41,8 @@ pub enum Error {
     Damaged(Damage),
     #[error("the repository is damaged: {path} can't be read: {cause}")]
     Unreadable { path: String, cause: String },
-    /// The file may be intact.
-    #[error("could not read {path}: {cause}; {advice}", advice = advice_if_refused(.path))]
-    Refused { path: String, cause: String },
+    #[error(transparent)]
+    Denied(Denial),
     #[error("{0} was written, and is not there; was the storage replaced or rolled back?")]
     Vanished(String),
     #[error("this host's copy of the index was damaged, and is removed: {0}")]
@@ -74,7 +73,18 @@ fn question_if_absent(location: &str) -> &'static str {
     }
 }
 
-fn advice_if_refused(path: &str) -> &'static str {
+/// Access to one file is denied. It may be intact: no new backup relies on it, but no backup counts as damaged for that.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("could not read {path}: {cause}; {advice}", advice = advice_if_denied(.path))]
+pub struct Denial {
+    /// Within the repository.
+    pub file: String,
+    /// With the repository's location.
+    pub path: String,
+    pub cause: String,
+}
+
+fn advice_if_denied(path: &str) -> &'static str {
     if path.starts_with('/') {
         "check the file's owner and permissions"
     } else {

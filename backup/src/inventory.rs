@@ -15,7 +15,7 @@ use crate::receipt::{self, Receipt};
 use crate::repository::{REQUESTS_AT_ONCE, Repository};
 use crate::retention::Series;
 use crate::store::{RECEIPTS, SNAPSHOTS, path};
-use crate::{Result, window};
+use crate::{Error, Result, window};
 
 pub fn take(repository: &Repository, job: &InventoryJob) -> Result<JobResult> {
     let receipts: HashSet<Id> = repository.store.ids(RECEIPTS)?.into_iter().collect();
@@ -33,8 +33,12 @@ pub fn take(repository: &Repository, job: &InventoryJob) -> Result<JobResult> {
     let mut orphans: Vec<Id> = receipts.difference(&catalog.listed).copied().collect();
     orphans.sort();
     for id in orphans.into_iter().take(DAMAGE_MAX) {
+        let receipt = match receipt::read(&repository.store, &repository.cipher, id) {
+            Err(Error::Denied(_)) => Some(Receipt::default()),
+            receipt => receipt?,
+        };
         // The backup may have expired since the receipts were listed.
-        if let Some(Receipt { subject, .. }) = receipt::read(&repository.store, &repository.cipher, id)? {
+        if let Some(Receipt { subject, .. }) = receipt {
             let id = id.to_hex().to_string();
             missing.insert(id.clone(), MissingBackup { id, subject, has_receipt: true });
         }

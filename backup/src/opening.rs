@@ -7,6 +7,7 @@ use rustic_core::repofile::KeyFile;
 use rustic_core::{Credentials, Id, KeyOptions};
 
 use crate::cipher::{bytes_of, id_of};
+use crate::error::Denial;
 use crate::repository::{Content, Repository};
 use crate::store::{CONFIG, KEYS, path};
 use crate::unlock::closed;
@@ -19,7 +20,9 @@ const OWN_KEY_FILE: &str = "own-key";
 #[derive(Default)]
 pub struct OpeningDamage {
     config: bool,
+    /// With the denied ones.
     keys: HashSet<Id>,
+    pub denials: Vec<Denial>,
     intact_keys: usize,
     lacks_own_key: bool,
 }
@@ -31,8 +34,10 @@ impl OpeningDamage {
         let mut damage =
             OpeningDamage { config: config.is_none(), lacks_own_key: true, ..OpeningDamage::default() };
         for id in repository.store.ids(KEYS)? {
-            let Content::Intact(content) = repository.read_whole(KEYS, id)? else {
+            let content = repository.read_whole(KEYS, id)?;
+            let Content::Intact(content) = content else {
                 damage.keys.insert(id);
+                damage.denials.extend(content.into_denial());
                 continue;
             };
             damage.intact_keys += 1;

@@ -55,7 +55,7 @@ pub fn find(
             Some((mark, open(entry.snapshot.tree, disk, disks[disk].size_bytes)))
         });
         parents.push(match newest {
-            None | Some((_, Ok(None) | Err(Error::Damaged(_) | Error::Refused { .. }))) => None,
+            None | Some((_, Ok(None) | Err(Error::Damaged(_) | Error::Denied(_)))) => None,
             Some((mark, parts)) => {
                 let is_audit = now.duration_since(mark.read_all).abs() >= AUDIT_AFTER;
                 parts?.map(|parts| Parent { mark, parts, is_audit })

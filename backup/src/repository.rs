@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cipher::{Cipher, id_of};
+use crate::error::Denial;
 use crate::store::{CONFIG, Store, path};
 use crate::unlock::{Unlocked, initialize, pin_key, unlock};
 use crate::{Error, Result, window};
@@ -23,7 +24,14 @@ pub const REQUESTS_AT_ONCE: usize = 8;
 pub enum Content<T> {
     Intact(T),
     Damaged,
+    Denied(Denial),
     Missing,
+}
+
+impl<T> Content<T> {
+    pub fn into_denial(self) -> Option<Denial> {
+        if let Content::Denied(denial) = self { Some(denial) } else { None }
+    }
 }
 
 /// Clones are cheap.
@@ -104,6 +112,7 @@ impl Repository {
         match self.store.read(&path(folder, id)) {
             Ok(Some(content)) if id_of(&content) == id => Ok(Content::Intact(content)),
             Ok(Some(_)) | Err(Error::Unreadable { .. }) => Ok(Content::Damaged),
+            Err(Error::Denied(denial)) => Ok(Content::Denied(denial)),
             Ok(None) => Ok(Content::Missing),
             Err(error) => Err(error),
         }
@@ -115,6 +124,7 @@ impl Repository {
                 self.cipher.open_json(&sealed).map_or(Content::Damaged, Content::Intact)
             }
             Content::Damaged => Content::Damaged,
+            Content::Denied(denial) => Content::Denied(denial),
             Content::Missing => Content::Missing,
         })
     }

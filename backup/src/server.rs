@@ -85,7 +85,7 @@ fn listen(repository: &Repository, id: &str, socket: &Path) -> Result<()> {
             Ok(Event::Came) => clients += 1,
             Ok(Event::Left) => clients -= 1,
             Ok(Event::Failed(error @ Error::Damaged(_))) => report_damage(socket, &error),
-            Ok(Event::Failed(Error::Refused { .. })) => {}
+            Ok(Event::Failed(Error::Denied(_))) => {}
             Ok(Event::Failed(error)) => break Err(error),
             Err(RecvTimeoutError::Timeout) if clients > 0 => {}
             Err(_) => break Ok(()),

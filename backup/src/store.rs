@@ -19,6 +19,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::bucket::Bucket;
 use crate::directory::{Anchor, Directory, Space};
+use crate::error::Denial;
 use crate::window::RUNTIME;
 use crate::{Error, Result};
 
@@ -92,8 +93,6 @@ pub struct Store {
     anchor: Mutex<String>,
     /// After this [`uptime`], the lock counts as lost, and only lock files may be changed. None: no lock was needed.
     pub locked_until: Mutex<Option<Duration>>,
-    /// The last denied read of a file that is no pack. That file counts as unreadable, so that it stops no restore, but may be intact.
-    pub refusal: Mutex<Option<Error>>,
 }
 
 impl Store {
@@ -123,7 +122,6 @@ impl Store {
             location,
             anchor: Mutex::new(CONFIG.to_owned()),
             locked_until: Mutex::new(None),
-            refusal: Mutex::new(None),
         })
     }
 
@@ -165,35 +163,31 @@ impl Store {
         match RUNTIME.block_on(async { tokio::time::timeout(self.s3_timeout, call).await }) {
             Ok(Ok(answer)) => Ok(Some(answer)),
             Ok(Err(object_store::Error::NotFound { .. })) => Ok(None),
-            Ok(Err(error)) if is_refusal(&error) => Err(refused(path, failed(action, &url, &error))),
+            Ok(Err(error)) if is_denial(&error) => Err(denied(path, failed(action, &url, &error))),
             Ok(Err(error)) => Err(failed(action, &url, &error)),
             Err(timeout) => Err(failed(action, &url, &timeout)),
         }
     }
 
     /// Tells damage from an outage: a file is unreadable if it fails twice, and the anchor can be read in between.
-    /// If the anchor is refused too, it is an outage.
+    /// If the anchor is denied too, it is an outage.
     fn attempt_twice<T>(&self, path: &str, read: impl Fn() -> Result<T>) -> Result<T> {
         let began = uptime();
         let anchor = self.anchor.lock().clone();
-        let is_pack = path.starts_with(PACKS);
         match read() {
-            Err(Error::Storage { .. } | Error::Refused { .. })
+            Err(Error::Storage { .. } | Error::Denied(_))
                 if path != anchor
                     && uptime() < began + TIMEOUT
                     && matches!(self.read(&anchor), Ok(Some(_))) =>
             {
                 read().map_err(|error| match error {
                     Error::Storage { path, cause, .. } => Error::Unreadable { path, cause },
-                    Error::Refused { path, cause } if !is_pack => {
-                        *self.refusal.lock() =
-                            Some(Error::Refused { path: path.clone(), cause: cause.clone() });
-                        Error::Unreadable { path, cause }
-                    }
                     error => error,
                 })
             }
-            Err(Error::Refused { path, cause }) => Err(Error::Storage { action: "read", path, cause }),
+            Err(Error::Denied(Denial { path, cause, .. })) => {
+                Err(Error::Storage { action: "read", path, cause })
+            }
             result => result,
         }
     }
@@ -361,7 +355,7 @@ impl Store {
     }
 }
 
-fn is_refusal(error: &object_store::Error) -> bool {
+fn is_denial(error: &object_store::Error) -> bool {
     matches!(
         error,
         object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. }
@@ -369,10 +363,10 @@ fn is_refusal(error: &object_store::Error) -> bool {
 }
 
 /// For a call that was denied. A lock that nobody can read must still become stale, so it counts as unreadable.
-fn refused(file: &str, failure: Error) -> Error {
+fn denied(file: &str, failure: Error) -> Error {
     match failure {
         Error::Storage { action: "read", path, cause } if !file.starts_with(LOCKS) => {
-            Error::Refused { path, cause }
+            Error::Denied(Denial { file: file.to_owned(), path, cause })
         }
         failure => failure,
     }
@@ -410,7 +404,7 @@ fn blocking<T: Send + 'static>(
         let failure = failed(action, format!("{location}/{path}").trim_end_matches('/'), &error);
         match error.kind() {
             io::ErrorKind::NotFound => Error::Absent(location.to_owned()),
-            io::ErrorKind::PermissionDenied => refused(path, failure),
+            io::ErrorKind::PermissionDenied => denied(path, failure),
             _ => failure,
         }
     })
@@ -521,11 +515,9 @@ mod tests {
                 "{error}"
             );
         }
-        assert!(matches!(store.size(&pack), Err(Error::Refused { .. })));
+        assert!(matches!(store.size(&pack), Err(Error::Denied(_))));
         assert!(matches!(store.read(&path(LOCKS, Id::random())), Err(Error::Unreadable { .. })));
-        assert!(store.refusal.lock().is_none());
-        assert!(matches!(store.read(&path(SNAPSHOTS, Id::random())), Err(Error::Unreadable { .. })));
-        assert!(store.refusal.lock().is_some());
+        assert!(matches!(store.read(&path(SNAPSHOTS, Id::random())), Err(Error::Denied(_))));
     }
 
     #[test]

@@ -66,16 +66,19 @@ pub fn unlock(
 }
 
 fn master_key(store: &Store, password: &str) -> Result<MasterKey> {
-    let location = store.location.clone();
-    let mut corrupt = None;
+    let mut failure = Error::WrongKey(store.location.clone());
     for id in store.ids(KEYS)? {
         let content = match store.read(&path(KEYS, id)) {
             Err(Error::Unreadable { .. }) => None,
+            Err(denial @ Error::Denied(_)) => {
+                failure = denial;
+                continue;
+            }
             read => read?,
         };
         // A flipped bit in a parameter of the key derivation could take all memory.
         let Some(content) = content.filter(|content| id_of(content) == id) else {
-            corrupt = Some(path(KEYS, id));
+            failure = Error::CorruptKey { location: store.location.clone(), path: path(KEYS, id) };
             continue;
         };
         let file = serde_json::from_slice::<KeyFile>(&content).ok();
@@ -85,10 +88,7 @@ fn master_key(store: &Store, password: &str) -> Result<MasterKey> {
             return Ok(master_key);
         }
     }
-    Err(match corrupt {
-        Some(path) => store.refusal.lock().take().unwrap_or(Error::CorruptKey { location, path }),
-        None => Error::WrongKey(location),
-    })
+    Err(failure)
 }
 
 fn opens_a_backup(store: &Store, cipher: &Cipher) -> Result<bool> {

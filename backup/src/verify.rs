@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
+use std::path::Path;
 
 use pvc_model::backup::DAMAGE_MAX;
 use pvc_model::written::{counted, show_bytes};
@@ -9,17 +10,18 @@ use pvc_proto::internal::v1::{JobResult, VerifyJob};
 use pvc_proto::v1::{Backup, DamagedBackup};
 use rustic_core::Id;
 
+use crate::error::Denial;
 use crate::index::{Index, Pack};
 use crate::lock::Lock;
 use crate::opening::OpeningDamage;
 use crate::repository::{Content, Repository};
-use crate::store::{INDEXES, PACKS, SNAPSHOTS, path};
+use crate::store::{INDEXES, PACKS, SNAPSHOTS, id_at, path};
 use crate::walk::{Roots, Walk};
 use crate::{Channel, Error, Result, repair, window};
 
 const READS_AT_ONCE: usize = 2;
 
-/// Files that are corrupt or unreadable, and packs that are missing.
+/// Files that are corrupt, unreadable or denied, and packs that are missing.
 #[derive(Default)]
 pub struct DamagedFiles {
     pub packs: HashSet<Id>,
@@ -46,8 +48,7 @@ pub struct Findings {
     stored_bytes: u64,
     read_bytes: u64,
     indexed_packs: HashSet<Id>,
-    /// Why a pack was not read.
-    refusal: Option<Error>,
+    denials: Vec<Denial>,
 }
 
 impl Findings {
@@ -57,16 +58,24 @@ impl Findings {
 
     pub fn into_result(mut self, mut summary: String) -> JobResult {
         let mut paths = self.files.paths();
-        if self.has_damage() {
-            let files = counted(paths.len(), "file");
-            let backups = counted(self.backups.len(), "backup");
-            summary = format!("damaged: {files} and {backups}; {summary}");
+        let denied: HashSet<&str> = self.denials.iter().map(|denial| denial.file.as_str()).collect();
+        let damaged = paths.iter().filter(|file| !denied.contains(file.as_str())).count();
+        if let Some(denial) = self.denials.first() {
+            summary = format!("access denied: {}; {denial}; {summary}", counted(denied.len(), "file"));
         }
+        if damaged + self.backups.len() > 0 {
+            let backups = counted(self.backups.len(), "backup");
+            summary = format!("damaged: {} and {backups}; {summary}", counted(damaged, "file"));
+        }
+        // The name of a snapshot file would mark its backup as damaged.
+        for file in
+            paths.iter_mut().filter(|file| file.starts_with(SNAPSHOTS) && denied.contains(file.as_str()))
+        {
+            SNAPSHOTS.clone_into(file);
+        }
+        paths.dedup();
         if self.files.opening.has_other_password() {
             summary += "; its password was changed, so remove the repository and add it with the new one";
-        }
-        if let Some(refusal) = &self.refusal {
-            summary += &format!("; {refusal}");
         }
         paths.truncate(DAMAGE_MAX);
         self.backups.truncate(DAMAGE_MAX);
@@ -82,8 +91,13 @@ impl Findings {
 
 /// A file's name is the hash of its content. That alone proves too little: a blob may have been damaged before it was packed.
 pub fn is_intact(repository: &Repository, pack: &Pack) -> Result<bool> {
-    let Content::Intact(content) = repository.read_whole(PACKS, pack.id)? else { return Ok(false) };
-    Ok(pack.blobs.iter().all(|blob| blob.open(&repository.cipher, &content).is_some()))
+    match repository.read_whole(PACKS, pack.id)? {
+        Content::Intact(content) => {
+            Ok(pack.blobs.iter().all(|blob| blob.open(&repository.cipher, &content).is_some()))
+        }
+        Content::Denied(denial) => Err(Error::Denied(denial)),
+        Content::Damaged | Content::Missing => Ok(false),
+    }
 }
 
 pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_>) -> Result<JobResult> {
@@ -96,8 +110,8 @@ pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_
     let mut found = examine(repository, &is_read, channel)?;
     drop(lock);
     let mut summary = format!("{} of {} read", show_bytes(found.read_bytes), show_bytes(found.stored_bytes));
-    // A repair must not count on a pack that it can't read.
-    if job.repair && found.has_damage() && found.refusal.is_none() {
+    // A repair must not count on a file that it can't read.
+    if job.repair && found.has_damage() && found.denials.is_empty() {
         // If the repair fails, the findings still count.
         match repair_and_examine(repository, &found, job.parts <= 1, channel) {
             Ok((removed, left)) => {
@@ -144,14 +158,11 @@ pub fn examine(
     let unindexed =
         to_read.keys().filter(|id| !indexed.contains_key(id)).map(|&id| Ok(Pack { id, blobs: Vec::new() }));
     let packs = index.contents(to_read.keys().copied().collect()).chain(unindexed);
-    let CheckedPacks { mut damaged, mut refusal } = read_packs(repository, packs, &to_read, channel)?;
+    let CheckedPacks { mut damaged, mut denials } = read_packs(repository, packs, &to_read, channel)?;
     for pack in indexed.values() {
         damaged.extend((!index.is_stored(pack)?).then_some(pack.id));
     }
 
-    if let Some(refusal) = refusal.take_if(|_| damaged.is_empty()) {
-        return Err(refusal);
-    }
     if !damaged.is_empty() {
         // The backups that have ended meanwhile may need these packs too.
         roots = Roots::read(repository)?;
@@ -160,35 +171,56 @@ pub fn examine(
         index.stored_packs()?;
     }
     index.distrusted.clone_from(&damaged);
-    let broken = Walk::new(&index).broken(&roots)?;
-    let mut backups: Vec<&Backup> = broken.iter().filter_map(|root| root.backup.as_ref()).collect();
+    let mut backups = damaged_backups(&roots, &index, &mut denials)?;
+    damaged.extend(denials.iter().filter_map(|denial| id_at(PACKS, Path::new(&denial.file))));
+    let mut opening = OpeningDamage::find(repository)?;
+    denials.append(&mut opening.denials);
     backups.sort_by_key(|backup| Reverse((backup.time.map(|time| (time.seconds, time.nanos)), &backup.id)));
     let named = |backup: &Backup| DamagedBackup { id: backup.id.clone(), subject: backup.subject.clone() };
-    let found = Findings {
+    Ok(Findings {
         backups: backups.into_iter().map(named).collect(),
         files: DamagedFiles {
             packs: damaged,
             indexes: index.damaged,
-            snapshots: roots.damaged.into_iter().collect(),
-            opening: OpeningDamage::find(repository)?,
+            snapshots: roots.damaged.iter().copied().collect(),
+            opening,
         },
         stored_bytes: stored.values().sum(),
         read_bytes: to_read.values().sum(),
         indexed_packs: indexed.into_keys().collect(),
-        refusal,
-    };
-    // A denied read is no evidence of damage, and the fault for damage advises removing the backups.
-    let refusal = repository.store.refusal.lock().take().filter(|_| found.has_damage());
-    refusal.map_or(Ok(found), Err)
+        denials,
+    })
+}
+
+/// A denied file proves nothing: it makes no backup damaged, and none intact again. Adds the denials that it meets.
+fn damaged_backups<'r>(
+    roots: &'r Roots,
+    index: &Index,
+    denials: &mut Vec<Denial>,
+) -> Result<Vec<&'r Backup>> {
+    denials.extend(roots.denials.iter().chain(&index.denials).cloned());
+    let mut walk = Walk::new(index);
+    let mut broken = HashSet::new();
+    for root in &roots.intact {
+        match walk.is_whole(root) {
+            Ok(false) if index.denials.is_empty() => drop(broken.insert(root.id)),
+            Ok(_) => {}
+            Err(Error::Denied(denial)) => denials.push(denial),
+            Err(error) => return Err(error),
+        }
+    }
+    let stays_damaged =
+        |id: Id| !denials.is_empty() && index.repository.damaged_backups.contains(id.to_hex().as_str());
+    let damaged = roots.intact.iter().filter(|root| broken.contains(&root.id) || stays_damaged(root.id));
+    Ok(damaged.filter_map(|root| root.backup.as_ref()).collect())
 }
 
 #[derive(Default)]
 struct CheckedPacks {
     damaged: HashSet<Id>,
-    refusal: Option<Error>,
+    denials: Vec<Denial>,
 }
 
-/// A denied pack does not hide the damage of others. It counts as damaged only if that was known before.
 fn read_packs(
     repository: &Repository,
     packs: impl Iterator<Item = Result<Pack>>,
@@ -202,14 +234,10 @@ fn read_packs(
     let mut found = CheckedPacks::default();
     for checked in window::map(packs, READS_AT_ONCE, check) {
         let (id, is_intact) = checked?;
-        let is_damaged = match is_intact {
-            Err(refusal @ Error::Refused { .. }) => {
-                found.refusal = Some(refusal);
-                repository.damaged_files.contains(&path(PACKS, id))
-            }
-            is_intact => !is_intact?,
-        };
-        found.damaged.extend(is_damaged.then_some(id));
+        match is_intact {
+            Err(Error::Denied(denial)) => found.denials.push(denial),
+            is_intact => found.damaged.extend((!is_intact?).then_some(id)),
+        }
         done += sizes[&id];
         channel
             .progress(done * 100 / total.max(1), format!("{} of {}", show_bytes(done), show_bytes(total)))?;
@@ -241,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_s3_refuses_to_read_is_not_called_damaged() {
+    fn a_pack_that_s3_refuses_to_read_is_listed_as_denied() {
         let master_key = MasterKey::new();
         let repository = Repository {
             store: Arc::new(fake_s3::store(Duration::from_secs(300), refusing_packs)),
@@ -256,7 +284,12 @@ mod tests {
             cache: None,
         };
         let mut channel = Channel { input: &mut std::iter::empty(), output: &mut |_| Ok(()) };
-        let error = examine(&repository, &|_| true, &mut channel).err().expect("no findings");
-        assert!(error.as_damage().is_none() && error.to_string().contains("InvalidObjectState"), "{error}");
+        let found = examine(&repository, &|_| true, &mut channel).unwrap();
+        assert_eq!(found.files.packs, HashSet::from([id_of(b"pack")]));
+        let summary = found.into_result(String::new()).summary;
+        assert!(
+            summary.contains("access denied: 1 file") && summary.contains("InvalidObjectState"),
+            "{summary}"
+        );
     }
 }

@@ -7,6 +7,7 @@ use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
 use crate::catalog::{self, Snapshot};
+use crate::error::Denial;
 use crate::index::{Index, Location};
 use crate::repository::{Content, Repository};
 use crate::store::{RECEIPTS, SNAPSHOTS};
@@ -20,7 +21,9 @@ const REMEMBERED_MAX: usize = 900_000;
 pub struct Roots {
     /// By subject.
     pub intact: Vec<Root>,
+    /// With the denied ones.
     pub damaged: Vec<Id>,
+    pub denials: Vec<Denial>,
 }
 
 pub struct Root {
@@ -33,7 +36,7 @@ pub struct Root {
 impl Roots {
     /// Running backups write their index before their snapshot, so load the index afterwards.
     pub fn read(repository: &Repository) -> Result<Self> {
-        let mut roots = Roots { intact: Vec::new(), damaged: Vec::new() };
+        let mut roots = Roots { intact: Vec::new(), damaged: Vec::new(), denials: Vec::new() };
         let mut gone = HashSet::new();
         for file in repository.load_all::<Snapshot>(SNAPSHOTS, repository.store.ids(SNAPSHOTS)?) {
             match file? {
@@ -44,8 +47,11 @@ impl Roots {
                         backup: catalog::described(id, &snapshot),
                     });
                 }
-                (id, Content::Damaged) => roots.damaged.push(id),
                 (id, Content::Missing) => drop(gone.insert(id)),
+                (id, content) => {
+                    roots.damaged.push(id);
+                    roots.denials.extend(content.into_denial());
+                }
             }
         }
         if !gone.is_empty() {
@@ -94,13 +100,16 @@ impl<'a> Walk<'a> {
     pub fn broken<'r>(&mut self, roots: &'r Roots) -> Result<Vec<&'r Root>> {
         let mut broken = Vec::new();
         for root in &roots.intact {
-            let is_whole = match &root.backup {
-                Some(backup) => self.is_restorable(root.tree, backup)?,
-                None => self.size(root.tree)?.is_some(),
-            };
-            broken.extend((!is_whole).then_some(root));
+            broken.extend((!self.is_whole(root)?).then_some(root));
         }
         Ok(broken)
+    }
+
+    pub fn is_whole(&mut self, root: &Root) -> Result<bool> {
+        match &root.backup {
+            Some(backup) => self.is_restorable(root.tree, backup),
+            None => Ok(self.size(root.tree)?.is_some()),
+        }
     }
 
     /// `restic repair snapshots` leaves lost chunks out, so that a tree is whole, and its disk too short.

@@ -81,7 +81,7 @@ impl Synced {
         for file in repository.load_all::<IndexFile>(INDEXES, wanted.into_iter().collect()) {
             match file? {
                 (id, Content::Intact(file)) => builder.add(id, file.packs),
-                (id, Content::Damaged) => drop(self.damaged.insert(id)),
+                (id, Content::Damaged | Content::Denied(_)) => drop(self.damaged.insert(id)),
                 (id, Content::Missing) => drop(gone.insert(id)),
             }
             if builder.blobs() >= SEGMENT_BLOBS_MAX {

@@ -17,7 +17,7 @@ pub use segment::{Location, PackRow};
 use serde::{Deserialize, Serialize};
 
 use crate::cipher::Cipher;
-use crate::error::Damage;
+use crate::error::{Damage, Denial};
 use crate::packer::read_header;
 use crate::repository::{Content, REQUESTS_AT_ONCE, Repository};
 use crate::store::Listed;
@@ -91,6 +91,8 @@ pub struct Index {
     files: HashSet<Id>,
     /// Index files that can't be read.
     pub damaged: HashSet<Id>,
+    /// Those of them that [`Index::load_checked`] was denied.
+    pub denials: Vec<Denial>,
     sizes: Mutex<Sizes>,
     /// Packs that count as gone.
     pub excluded: HashSet<Id>,
@@ -111,10 +113,17 @@ impl Index {
     /// For maintenance: it reads all index files although the cache has them, and believes no earlier verification.
     pub fn load_checked(repository: &Repository) -> Result<Self> {
         let reader = repository.clone();
-        let check = move |id| Ok(matches!(reader.read_whole(INDEXES, id)?, Content::Damaged).then_some(id));
-        let checks = window::map(repository.store.ids(INDEXES)?, REQUESTS_AT_ONCE, check);
-        let damaged = checks.filter_map(Result::transpose).collect::<Result<_>>()?;
+        let read = move |id| (id, reader.read_whole(INDEXES, id));
+        let mut damaged = HashSet::new();
+        let mut denials = Vec::new();
+        for (id, content) in window::map(repository.store.ids(INDEXES)?, REQUESTS_AT_ONCE, read) {
+            if let content @ (Content::Damaged | Content::Denied(_)) = content? {
+                damaged.insert(id);
+                denials.extend(content.into_denial());
+            }
+        }
         Ok(Index {
+            denials,
             distrusted: HashSet::new(),
             distrusts_others: false,
             ..Self::load_without(repository, &damaged)?
@@ -135,6 +144,7 @@ impl Index {
             last_hit: AtomicUsize::new(0),
             files,
             damaged,
+            denials: Vec::new(),
             sizes: Mutex::default(),
             excluded: HashSet::new(),
             distrusted: known_damage.filter_map(|file| file.rsplit('/').next()?.parse().ok()).collect(),
@@ -149,7 +159,7 @@ impl Index {
         let mut builder = Builder::default();
         let mut added = Vec::new();
         for (id, header) in self.unindexed()? {
-            if matches!(header, Err(Error::Refused { .. })) {
+            if matches!(header, Err(Error::Denied(_))) {
                 self.denied_pack = Some(id);
                 continue;
             }
@@ -205,7 +215,7 @@ impl Index {
         }
         if !sizes.is_complete && !sizes.known.contains_key(&pack.id) {
             let size = match store.size(&path(PACKS, pack.id)) {
-                Err(Error::Unreadable { .. }) => None,
+                Err(Error::Unreadable { .. } | Error::Denied(_)) => None,
                 size => size?,
             };
             sizes.known.insert(pack.id, size.unwrap_or(0));
@@ -246,7 +256,7 @@ impl Index {
 
     fn is_intact(&self, copy: &Location) -> Result<bool> {
         match copy.blob.read(&self.repository, copy.pack.id) {
-            Err(Error::Unreadable { .. } | Error::Refused { .. }) => Ok(false),
+            Err(Error::Unreadable { .. } | Error::Denied(_)) => Ok(false),
             read => Ok(read?.is_some()),
         }
     }
@@ -254,13 +264,13 @@ impl Index {
     /// The verified content of a blob, from any copy that is intact.
     pub fn read(&self, kind: BlobType, id: Id) -> Result<Vec<u8>> {
         let mut damage = Damage { cause: format!("blob {id} is missing"), pack: None };
-        let mut refusal = None;
+        let mut denial = None;
         let plain = self.search(kind, id, |copy| {
             let problem = match copy.blob.read(&self.repository, copy.pack.id) {
                 Ok(None) => "is missing or corrupt".to_owned(),
                 Err(Error::Unreadable { cause, .. }) => format!("can't be read: {cause}"),
-                Err(error @ Error::Refused { .. }) => {
-                    refusal = Some(error);
+                Err(error @ Error::Denied(_)) => {
+                    denial = Some(error);
                     return Ok(None);
                 }
                 read => return read,
@@ -269,7 +279,7 @@ impl Index {
             damage = Damage { cause: format!("{pack} {problem}"), pack: Some(pack) };
             Ok(None)
         })?;
-        plain.ok_or(refusal.unwrap_or(Error::Damaged(damage)))
+        plain.ok_or(denial.unwrap_or(Error::Damaged(damage)))
     }
 
     pub fn packs_with(&self, blob: &Blob) -> Result<Vec<Id>> {

@@ -130,8 +130,12 @@ fn a_copy_fails_if_it_leaves_out_a_snapshot_file_that_it_cannot_read() {
     source.access.cache_dir.clear();
     let readable = Disk::new(1, MIB, &[(0, 4096)]);
     source.store(&readable, "");
-    let id = source.store(&Disk::new(2, MIB, &[(0, 4096)]), "");
+    let other = Disk::new(2, MIB, &[(0, 4096)]);
+    let id = source.store(&other, "");
     let file = source.path().join("snapshots").join(&id);
+    let receipt = source.path().join("receipts").join(&id);
+    let description = std::fs::read(&receipt).unwrap();
+    std::fs::remove_file(&receipt).unwrap();
     std::fs::set_permissions(&file, Permissions::from_mode(0o000)).unwrap();
     for work in [Work::Copy(source.access.clone()), plan_job(&source, "3")] {
         let Some(Output::Failure(reason)) = target.run_unprivileged(work) else { panic!("no refusal") };
@@ -141,6 +145,12 @@ fn a_copy_fails_if_it_leaves_out_a_snapshot_file_that_it_cannot_read() {
 
     std::fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
     flip_a_bit(&file);
-    let error = copy(&source, &target).unwrap_err().to_string();
-    assert!(error.contains(&id[..8]), "{error}");
+    for work in [Work::Copy(source.access.clone()), plan_job(&source, "3")] {
+        let Some(Output::Failure(reason)) = target.run_unprivileged(work) else { panic!("no refusal") };
+        assert!(reason.contains(&id[..8]), "{reason}");
+    }
+
+    std::fs::write(receipt, description).unwrap();
+    copy(&source, &target).unwrap();
+    target.has(&target.ids()[1], &other);
 }

@@ -433,14 +433,64 @@ fn a_denied_pack_does_not_hide_the_damage_of_another() {
     let packs = vault.files("data");
     fs::set_permissions(&packs[0], Permissions::from_mode(0o000)).unwrap();
     let verify = || vault.run_unprivileged(Work::Verify(VerifyJob { part: 0, parts: 1, repair: true }));
-    assert!(matches!(verify(), Some(Output::Failure(_))));
-
     flip_a_bit(&packs[1]);
     let Some(Output::Result(found)) = verify() else { panic!("no findings") };
     assert_eq!(Vec::from_iter(found.damaged_backups.iter().map(|backup| &backup.id)), [&rotten]);
-    assert_eq!(found.damaged_files.len(), 1);
+    assert!(
+        found.summary.starts_with("damaged: 1 file and 1 backup; access denied: 1 file"),
+        "{}",
+        found.summary
+    );
     assert!(found.summary.contains("owner and permissions"), "{}", found.summary);
     assert_eq!(vault.files("data"), packs);
+}
+
+#[test]
+fn no_new_backup_relies_on_a_denied_pack_and_no_old_one_counts_as_damaged() {
+    let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: true });
+    for folders in [&["data"][..], &["data", "index"], &["data", "index", "snapshots", "receipts", "keys"]] {
+        let mut vault = Vault::new();
+        let disk = Disk::new(1, MIB, &[(0, MIB)]);
+        let old = vault.store(&disk, "");
+        let denied = Vec::from_iter(folders.iter().flat_map(|folder| vault.files(folder)));
+        let set_mode = |mode| {
+            denied.iter().for_each(|file| fs::set_permissions(file, Permissions::from_mode(mode)).unwrap())
+        };
+        set_mode(0o000);
+        for _ in 0..2 {
+            let Some(Output::Result(found)) = vault.run_unprivileged(verify.clone()) else {
+                panic!("no findings")
+            };
+            assert!(found.summary.starts_with("access denied"), "{}", found.summary);
+            assert!(
+                found.damaged_backups.is_empty()
+                    && found.damaged_files.iter().all(|file| !file.ends_with(&old))
+            );
+            vault.note(&found);
+        }
+        let job = FetchJob { backup: vault.store(&disk, ""), size_bytes: MIB, ..Default::default() };
+        let fetched = vault.run_unprivileged(Work::Fetch(job));
+        assert!(matches!(fetched, Some(Output::Result(_))), "{folders:?}: {fetched:?}");
+
+        set_mode(0o600);
+        assert_eq!(vault.verify(false).damaged_files, [""; 0]);
+        vault.has(&old, &disk);
+    }
+}
+
+#[test]
+fn a_damaged_backup_stays_damaged_while_its_pack_is_denied() {
+    let mut vault = Vault::new();
+    vault.store(&Disk::new(1, MIB, &[(0, MIB)]), "");
+    let pack = vault.files("data").remove(0);
+    flip_a_bit(&pack);
+    let before = vault.verify(false);
+    vault.note(&before);
+    fs::set_permissions(&pack, Permissions::from_mode(0o000)).unwrap();
+    let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: false });
+    let Some(Output::Result(found)) = vault.run_unprivileged(verify) else { panic!("no findings") };
+    assert_eq!(found.damaged_backups.len(), 1);
+    assert_eq!(found.damaged_files, before.damaged_files);
 }
 
 #[test]
