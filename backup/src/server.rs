@@ -28,13 +28,17 @@ enum Event {
     Failed(Error),
 }
 
-/// `pvcd` takes the file, and the cluster marks the backup. If that fails, the guest's next read or a verification does.
-fn report_damage(socket: &Path, error: &Error) {
-    if let Some(damage) = error.as_damage() {
-        let unfinished = socket.with_extension("new");
-        let written = std::fs::write(&unfinished, damage.encode_to_vec());
-        drop(written.and_then(|()| std::fs::rename(unfinished, socket.with_extension("damage"))));
-    }
+/// Clients only get an I/O error. `pvcd` takes the file with its cause, and the cluster marks a damaged backup. If that fails,
+/// the guest's next read or a verification does.
+fn report(socket: &Path, error: &Error) {
+    let (extension, content) = match error.as_damage() {
+        Some(damage) => ("damage", damage.encode_to_vec()),
+        None if matches!(error, Error::Denied(_)) => ("denial", error.to_string().into_bytes()),
+        None => return,
+    };
+    let unfinished = socket.with_extension("new");
+    let written = std::fs::write(&unfinished, content);
+    drop(written.and_then(|()| std::fs::rename(unfinished, socket.with_extension(extension))));
 }
 
 /// Returns when it is idle, or when the repository has gone. `pvcd` then starts another one, with the current credentials.
@@ -56,8 +60,7 @@ pub fn serve(job: Job, socket: &Path) -> Result<()> {
 }
 
 fn listen(repository: &Repository, id: &str, socket: &Path) -> Result<()> {
-    let backup =
-        Arc::new(ServedBackup::open(repository, id).inspect_err(|error| report_damage(socket, error))?);
+    let backup = Arc::new(ServedBackup::open(repository, id).inspect_err(|error| report(socket, error))?);
     drop(std::fs::remove_file(socket));
     let listener = UnixListener::bind(socket)
         .and_then(|listener| {
@@ -84,8 +87,7 @@ fn listen(repository: &Repository, id: &str, socket: &Path) -> Result<()> {
         match received.recv_timeout(IDLE_MAX) {
             Ok(Event::Came) => clients += 1,
             Ok(Event::Left) => clients -= 1,
-            Ok(Event::Failed(error @ Error::Damaged(_))) => report_damage(socket, &error),
-            Ok(Event::Failed(Error::Denied(_))) => {}
+            Ok(Event::Failed(error @ (Error::Damaged(_) | Error::Denied(_)))) => report(socket, &error),
             Ok(Event::Failed(error)) => break Err(error),
             Err(RecvTimeoutError::Timeout) if clients > 0 => {}
             Err(_) => break Ok(()),

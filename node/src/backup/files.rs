@@ -82,7 +82,7 @@ pub(super) async fn run(
     sink: &Sink<JobOutput>,
 ) -> Output {
     // To libguestfs, a lost chunk is only an I/O error.
-    let failure = |why| server::take_damage(&work.backup).unwrap_or(Output::Failure(why));
+    let failure = |why| server::take_report(&work.backup).unwrap_or(Output::Failure(why));
     let mut session = match obtain(jobs, job, work).await {
         Ok(session) => session,
         Err(why) => return failure(why),
@@ -96,7 +96,7 @@ pub(super) async fn run(
     let last = match answered {
         Ok(()) => Output::Result(JobResult::default()),
         Err(Failure::Request(why)) => failure(why),
-        Err(Failure::Missing(why)) => server::take_damage(&work.backup).unwrap_or(Output::Missing(why)),
+        Err(Failure::Missing(why)) => server::take_report(&work.backup).unwrap_or(Output::Missing(why)),
         Err(Failure::Session(why)) => return failure(why),
     };
     jobs.sessions.clone().put(session);

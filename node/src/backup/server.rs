@@ -38,18 +38,27 @@ impl Connection {
     }
 }
 
-/// Makes sure that the backup is served, and reports the damage that its server has met since the last time.
+/// Makes sure that the backup is served, and reports what its server could not read since the last time.
 pub(super) async fn run(program: &Path, job: Job, backup: &str) -> Output {
     let served = ensure(program, job, backup).await;
-    take_damage(backup)
+    take_report(backup)
         .unwrap_or_else(|| served.map_or_else(Output::Outage, |_| Output::Result(JobResult::default())))
 }
 
-pub(super) fn take_damage(backup: &str) -> Option<Output> {
-    let report = socket_of(backup).with_extension("damage");
-    let content = std::fs::read(&report).ok()?;
-    drop(std::fs::remove_file(report));
-    JobDamage::decode(&content[..]).ok().map(Output::Damage)
+/// Why the backup's server has answered with an I/O error.
+pub(super) fn take_report(backup: &str) -> Option<Output> {
+    take_report_at(&socket_of(backup))
+}
+
+fn take_report_at(socket: &Path) -> Option<Output> {
+    let take = |extension| {
+        let report = socket.with_extension(extension);
+        std::fs::read(&report).inspect(|_| drop(std::fs::remove_file(&report))).ok()
+    };
+    match take("damage") {
+        Some(damage) => JobDamage::decode(&damage[..]).ok().map(Output::Damage),
+        None => String::from_utf8(take("denial")?).ok().map(Output::Failure),
+    }
 }
 
 /// Returns the socket.
@@ -124,6 +133,15 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     use super::*;
+
+    #[test]
+    fn a_denied_read_is_reported_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("backup.sock");
+        std::fs::write(socket.with_extension("denial"), "Permission denied").unwrap();
+        assert_eq!(take_report_at(&socket), Some(Output::Failure("Permission denied".to_owned())));
+        assert_eq!(take_report_at(&socket), None);
+    }
 
     #[tokio::test]
     async fn a_connection_shows_that_its_server_has_ended() {
