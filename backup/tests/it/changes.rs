@@ -1,12 +1,12 @@
 //! Backups that take their unchanged chunks from a parent, and the server for guests that run from a backup.
 
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use pvc_process::Cmd;
-use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::job_output::Output;
-use pvc_proto::internal::v1::{DiskOrigin, Job, JobResult, Parent, Unchanged};
+use pvc_proto::internal::v1::{DiskOrigin, JobResult, Parent, Unchanged};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -85,11 +85,11 @@ fn qemu_reads_a_large_served_disk_also_after_a_prune() {
     let mut first = Disk::new(2, size, &[(1 << 35, 20 * MIB)]);
     first.pieces.extend(disk.pieces.clone());
     vault.store(&first, "1");
-    let job = Job { work: Some(Work::Serve(vault.store(&disk, "1"))), access: Some(vault.access.clone()) };
-    let [socket, image] = ["socket", "image"].map(|name| vault.path().with_file_name(name));
-    let listening = socket.clone();
-    std::thread::spawn(move || pvc_backup::serve(job, &listening).unwrap());
-    assert!((0..1200).any(|_| socket.exists() || (std::thread::sleep(Duration::from_millis(100)), false).1));
+    let id = vault.store(&disk, "1");
+    let socket = vault.serve(&id);
+    // A server without clients ends.
+    let _guest = UnixStream::connect(&socket).unwrap();
+    let image = vault.path().with_file_name("image");
     vault.prune().unwrap();
     let convert = |export: &str| {
         let source = format!("nbd+unix:///{export}?socket={}", socket.display());

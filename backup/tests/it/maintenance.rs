@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use pvc_backup::Error;
@@ -86,27 +85,11 @@ fn a_prune_asks_under_its_lock_and_spares_the_data_of_an_expired_backup_in_use()
     assert!(vault.stored_bytes() < before);
 }
 
-/// Serves the backup as another cluster does, which only restores from the repository. Returns the socket.
-fn serve_elsewhere(vault: &Vault, id: &str) -> PathBuf {
-    let mut access = vault.access.clone();
-    access.spec.as_mut().unwrap().read_only = true;
-    let job = Job { work: Some(Work::Serve(id.to_owned())), access: Some(access) };
-    let socket = vault.path().with_file_name(&id[..8]);
-    let listening = socket.clone();
-    let server = std::thread::spawn(move || pvc_backup::serve(job, &listening));
-    // The file exists before the server listens.
-    while UnixStream::connect(&socket).is_err() {
-        assert!(!server.is_finished(), "{:?}", server.join());
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    socket
-}
-
 #[test]
 fn a_prune_spares_a_served_backup_that_is_removed_meanwhile() {
     let mut vault = Vault::new();
     let id = vault.store(&Disk::new(1, MIB, &[(0, 4096)]), "");
-    let _guest = UnixStream::connect(serve_elsewhere(&vault, &id)).unwrap();
+    let _guest = UnixStream::connect(vault.serve(&id)).unwrap();
     let before = vault.stored_bytes();
     let remove = |output| {
         if let Output::Written(_) = output {
@@ -122,7 +105,7 @@ fn a_prune_spares_a_served_backup_that_is_removed_meanwhile() {
 fn a_repair_spares_a_served_backup_that_is_removed_meanwhile() {
     let mut vault = Vault::new();
     let id = vault.store(&Disk::new(1, MIB, &[(0, MIB)]), "");
-    let _guest = UnixStream::connect(serve_elsewhere(&vault, &id)).unwrap();
+    let _guest = UnixStream::connect(vault.serve(&id)).unwrap();
     let pack = vault.files("data").remove(0);
     flip_a_bit(&pack);
     let remove = |output| {
@@ -146,7 +129,7 @@ fn a_backup_that_has_expired_or_was_removed_is_served_and_a_prune_waits_for_that
     vault.restic("check");
     let mut guests = Vec::new();
     for (id, disk) in [&expired, &removed].into_iter().zip(&disks) {
-        let socket = serve_elsewhere(&vault, id);
+        let socket = vault.serve(id);
         guests.push(UnixStream::connect(&socket).unwrap());
         let image = socket.with_extension("raw");
         let source = format!("nbd+unix:///disk0?socket={}", socket.display());

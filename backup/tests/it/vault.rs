@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -157,6 +158,22 @@ impl Vault {
             frames = rest;
         }
         last
+    }
+
+    /// Serves the backup as another cluster does, which only restores from the repository. Returns the socket.
+    pub fn serve(&self, id: &str) -> PathBuf {
+        let mut access = self.access.clone();
+        access.spec.as_mut().unwrap().read_only = true;
+        let job = Job { work: Some(Work::Serve(id.to_owned())), access: Some(access) };
+        let socket = self.path().with_file_name(&id[..8]);
+        let listening = socket.clone();
+        let server = std::thread::spawn(move || pvc_backup::serve(job, &listening));
+        // The file exists before the server listens.
+        while UnixStream::connect(&socket).is_err() {
+            assert!(!server.is_finished(), "{:?}", server.join());
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        socket
     }
 
     /// Kills the job as soon as it has written or deleted something. False: it has ended before.
