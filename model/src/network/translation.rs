@@ -61,10 +61,10 @@ impl Translation {
         self.addresses.iter().map(|one| one.address).chain(forwards)
     }
 
-    /// Whether a port forward or an external IP leads to this address of a guest.
-    pub fn leads_to(&self, address: IpAddr) -> bool {
+    /// The addresses of guests that port forwards and external IPs lead to.
+    pub fn targets(&self) -> impl Iterator<Item = IpAddr> {
         let forwards = self.forwards.iter().map(|forward| forward.to);
-        self.addresses.iter().map(|one| one.to).chain(forwards).any(|to| IpAddr::V4(to) == address)
+        self.addresses.iter().map(|one| one.to).chain(forwards).map(IpAddr::V4)
     }
 }
 

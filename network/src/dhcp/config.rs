@@ -11,10 +11,10 @@ use std::path::Path;
 use ipnet::{IpNet, Ipv6Net};
 use pvc_model::Timestamp;
 use pvc_model::command::LEASES_OF_NETWORK_MAX;
-use pvc_model::network::addresses::FixedAddress;
 use pvc_model::network::host::HostPlan;
 use pvc_model::network::lease::AddressLease;
 use pvc_model::network::{DhcpRange, LEASE_SECONDS_DEFAULT, Managed, Network, NetworkBoot, Subnet, Vni};
+use pvc_model::vm::Mac;
 
 use super::wire::Family;
 
@@ -233,7 +233,8 @@ pub(super) fn full_ranges(plan: &HostPlan, now: Timestamp) -> Vec<String> {
         .filter_map(|network| network.managed())
         .flat_map(|managed| &managed.reservations);
     let reserved = reservations.filter_map(|reservation| reservation.ipv4.map(IpAddr::V4));
-    let taken: BTreeSet<IpAddr> = leased.chain(fixed).chain(reserved).collect();
+    let forwarded = plan.networks.iter().filter_map(|network| network.managed()).flat_map(forwarded_in_range);
+    let taken: BTreeSet<IpAddr> = leased.chain(fixed).chain(reserved).chain(forwarded).collect();
     let mut warnings = Vec::new();
     for network in &plan.networks {
         let Some(managed) = network.managed() else { continue };
@@ -300,23 +301,41 @@ fn hosts(family: Family, vni: Vni, managed: &Managed) -> Vec<(String, String)> {
     managed.reservations.iter().filter_map(host).collect()
 }
 
-/// dnsmasq leases no address that is reserved, so each fixed address is reserved for a client that does not exist. A NIC that has
-/// the address by a lease too keeps it.
+/// dnsmasq leases no address that is reserved, so each fixed or forwarded address is reserved for a client that does not exist.
+///
+/// A NIC keeps a lease of its own fixed address. A forwarded address that is leased is reserved for that NIC, because dnsmasq
+/// would offer it to others between the end of the lease and its return from the cluster.
 fn exclusions(family: Family, plan: &HostPlan, vni: Vni, managed: &Managed) -> Vec<(String, String)> {
     let fixed =
         || plan.fixed_addresses.iter().filter(|fixed| fixed.network == vni && family.has(fixed.address));
-    let is_leased = |fixed: &&FixedAddress| {
-        plan.leases.iter().any(|lease| lease.address == fixed.address && lease.mac == Some(fixed.mac))
+    let lessee = |address: IpAddr| {
+        plan.leases.iter().find(|lease| lease.address == address).and_then(|lease| lease.mac)
     };
-    let mut open: BTreeSet<IpAddr> = fixed().map(|fixed| fixed.address).collect();
-    let reserved = managed.reservations.iter().flat_map(|reservation| reservation.addresses());
-    for address in fixed().filter(is_leased).map(|fixed| fixed.address).chain(reserved) {
-        open.remove(&address);
+    let mut clients: BTreeMap<IpAddr, Option<Mac>> = fixed().map(|fixed| (fixed.address, None)).collect();
+    for own in fixed().filter(|fixed| lessee(fixed.address) == Some(fixed.mac)) {
+        clients.remove(&own.address);
     }
-    let exclusion = |address: IpAddr| {
+    // dnsmasq would choose any of a NIC's two reservations.
+    let has_no_reservation =
+        |mac: &Mac| !managed.reservations.iter().any(|one| one.mac == *mac && one.ipv4.is_some());
+    for address in forwarded_in_range(managed).filter(|address| family.has(*address)) {
+        clients.entry(address).or_insert_with(|| lessee(address).filter(has_no_reservation));
+    }
+    for address in managed.reservations.iter().flat_map(|reservation| reservation.addresses()) {
+        clients.remove(&address);
+    }
+    let exclusion = |(address, mac): (IpAddr, Option<Mac>)| {
         let file = format!("fixed-{}", AddressLease::name(vni, address));
+        let client = mac.map_or_else(|| format!("id:{file}"), |mac| mac.to_string());
         let address = if address.is_ipv4() { address.to_string() } else { format!("[{address}]") };
-        (file.clone(), format!("id:{file},{address}\n"))
+        (file, format!("{client},{address}\n"))
     };
-    open.into_iter().map(exclusion).collect()
+    clients.into_iter().map(exclusion).collect()
+}
+
+/// The addresses of the DHCP range that a port forward or an external IP leads to.
+fn forwarded_in_range(managed: &Managed) -> impl Iterator<Item = IpAddr> {
+    let range = managed.ipv4.as_ref().and_then(|subnet| subnet.dhcp.as_ref());
+    let targets = managed.translation.targets();
+    targets.filter(move |address| range.is_some_and(|range| (range.first..=range.last).contains(address)))
 }

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use pvc_model::network::addresses::FixedAddress;
 use pvc_model::network::host::HostPlan;
 use pvc_model::network::lease::{AddressLease, LeaseReport};
+use pvc_model::network::translation::{Forward, OutsideAddress, Transport};
 use pvc_model::network::{DhcpRange, Managed, Network, NetworkKind, NetworkSpec, Reservation, Subnet, Vni};
 use pvc_model::{Meta, Timestamp, name::Uid};
 
@@ -581,4 +582,53 @@ fn fixed_addresses_are_reserved_for_nobody() {
     };
     assert_eq!(excluded(Family::V4), ["id:fixed-5-0a000064,10.0.0.100\n"], "the other one has a reservation");
     assert_eq!(excluded(Family::V6), ["id:fixed-5-fd000000000000000000000000000100,[fd00::100]\n"]);
+}
+
+/// The range is 10.0.0.6 to 10.0.0.9, and 10.0.0.7 is reserved. The external IP leads to 10.0.0.9.
+fn with_forwards(hosts: &[u8]) -> HostPlan {
+    let mut plan = with_range("10.0.0.9");
+    let NetworkKind::Managed(managed) = &mut Arc::make_mut(&mut plan.networks[0]).spec.kind else {
+        panic!("a managed network")
+    };
+    for host in hosts {
+        managed.translation.forwards.push(Forward {
+            name: format!("to-{host}").parse().unwrap(),
+            protocol: Transport::Tcp,
+            address: None,
+            port: u16::from(*host),
+            to: [10, 0, 0, *host].into(),
+            to_port: 22,
+        });
+    }
+    let outside = OutsideAddress { address: [192, 0, 2, 50].into(), to: [10, 0, 0, 9].into() };
+    managed.translation.addresses.push(outside);
+    plan
+}
+
+#[test]
+fn a_forwarded_address_goes_only_to_the_nic_that_has_leased_it() {
+    let hosts = |plan: &HostPlan| Vec::from_iter(rendered(Family::V4, plan).hosts.into_values());
+    let reserved = "52:54:00:00:00:01,10.0.0.7,db.a.test\n";
+    let unused = "id:fixed-5-0a000008,10.0.0.8\n";
+    let external = "id:fixed-5-0a000009,10.0.0.9\n";
+    let mut plan = with_forwards(&[7, 8, 200]);
+    assert_eq!(hosts(&plan), [reserved, unused, external]);
+
+    let lease = event(Change::Add, 8).lease;
+    plan.leases = vec![stored(&lease)];
+    assert_eq!(hosts(&plan), [reserved, "52:54:00:00:00:08,10.0.0.8\n", external]);
+
+    let mac = "52:54:00:00:00:02".parse().unwrap();
+    plan.fixed_addresses = vec![FixedAddress { network: lease.network, address: lease.address, mac }];
+    assert_eq!(hosts(&plan), [reserved, unused, external], "another NIC has it as a fixed address");
+
+    plan.fixed_addresses.clear();
+    plan.leases = vec![stored(&LeaseReport { mac: "52:54:00:00:00:01".parse().ok(), ..lease })];
+    assert_eq!(hosts(&plan), [reserved, unused, external], "its NIC has another reservation");
+}
+
+#[test]
+fn forwarded_addresses_can_fill_a_range() {
+    assert!(full_ranges(&with_forwards(&[6]), Timestamp(0)).is_empty());
+    assert_eq!(full_ranges(&with_forwards(&[6, 8]), Timestamp(0)).len(), 1);
 }

@@ -86,11 +86,11 @@ fn end(draft: &mut Draft<'_>, name: &Name) {
     }
 }
 
-/// The lease's range, if only the lease keeps other VMs from an address that a port forward or an external IP leads to.
+/// The lease's range, if a port forward or an external IP leads to its address. Without the lease, DHCP would give that to nobody.
 fn forwarded_in<'w>(world: &'w World, lease: &AddressLease) -> Option<&'w DhcpRange> {
     let managed = world.networks.get(&lease.network.name())?.managed()?;
     let range = managed.ipv4.as_ref()?.dhcp.as_ref()?;
-    let is_forwarded = managed.translation.leads_to(lease.address)
+    let is_forwarded = managed.translation.targets().any(|target| target == lease.address)
         && (range.first..=range.last).contains(&lease.address)
         && !managed.reservations.iter().flat_map(Reservation::addresses).any(|one| one == lease.address);
     is_forwarded.then_some(range)
@@ -103,13 +103,6 @@ fn renewed_in<'w>(world: &'w World, lease: &AddressLease) -> Option<&'w DhcpRang
 
 fn outlasts_release(world: &World, lease: &AddressLease) -> bool {
     is_in_snapshot(world, lease) || forwarded_in(world, lease).is_some()
-}
-
-/// Whether the lease's NIC is gone, and something outside still leads to its address. A reservation may take that address.
-pub(super) fn awaits_successor(world: &World, lease: &AddressLease) -> bool {
-    let managed = world.networks.get(&lease.network.name()).and_then(|network| network.managed());
-    managed.is_some_and(|managed| managed.translation.leads_to(lease.address))
-        && lease.mac.is_some_and(|mac| addresses::vm_with_nic(world, lease.network, mac).is_none())
 }
 
 /// Whether the DHCP server may neither end the lease early nor move it to another NIC. Any guest can release or renew an IPv6 address
@@ -245,7 +238,7 @@ pub(in crate::command) fn prune_leases(draft: &mut Draft<'_>) {
     forget(draft, useless.take(FORGOTTEN_AT_ONCE).map(|lease| lease.meta.name.clone()).collect());
 }
 
-/// Adds the deletion of the leases whose NICs these changes remove, unless something outside leads to them.
+/// Adds the deletion of the leases whose NICs these changes remove.
 pub(in crate::command) fn end_with_nics(world: &World, changes: Changes, context: &mut Context) -> Changes {
     let changed = changes.puts().iter().filter_map(|object| match object {
         Object::Vm(vm) => world.vms.get(&vm.meta.name).filter(|old| old.spec.nics != vm.spec.nics),
@@ -261,18 +254,7 @@ pub(in crate::command) fn end_with_nics(world: &World, changes: Changes, context
     let gone =
         nics.into_iter().filter(|(vni, mac)| addresses::vm_with_nic(&draft.world, *vni, *mac).is_none());
     let leases = gone.flat_map(|(vni, mac)| draft.world.leases_of_client(vni, Some(mac)));
-    let mut names = Vec::new();
-    let mut kept = Vec::new();
-    for lease in leases.take(FORGOTTEN_AT_ONCE) {
-        if forwarded_in(&draft.world, lease).is_some() {
-            kept.push(AddressLease { hostname: None, ..AddressLease::clone(lease) });
-        } else {
-            names.push(lease.meta.name.clone());
-        }
-    }
-    for lease in kept {
-        draft.put(Object::Lease(lease));
-    }
+    let names = leases.take(FORGOTTEN_AT_ONCE).map(|lease| lease.meta.name.clone()).collect();
     forget(&mut draft, names);
     draft.finish()
 }
@@ -283,14 +265,13 @@ pub(super) fn forget_all(draft: &mut Draft<'_>, vni: Vni) {
     forget(draft, of_it.map(|lease| lease.meta.name.clone()).collect());
 }
 
-/// Deletes the leases that are outside the network's new subnets, and the unused ones of reserved addresses.
+/// Deletes the leases that are outside the network's new subnets, and the expired ones of reserved addresses.
 pub(super) fn forget_stray(draft: &mut Draft<'_>, network: &Network) {
     let reservations = network.managed().into_iter().flat_map(|managed| &managed.reservations);
     let reserved: BTreeSet<IpAddr> = reservations.flat_map(Reservation::addresses).collect();
     let is_stray = |lease: &AddressLease| {
         !has_room_for(network, lease.address)
-            || reserved.contains(&lease.address)
-                && (lease.expires <= draft.context.now || awaits_successor(&draft.world, lease))
+            || lease.expires <= draft.context.now && reserved.contains(&lease.address)
     };
     let stray = draft.world.leases_of(network.vni).filter(|lease| is_stray(lease));
     forget(draft, stray.take(LEASES_OF_NETWORK_MAX).map(|lease| lease.meta.name.clone()).collect());

@@ -1,7 +1,6 @@
 //! The reservations and the firewall rules of a managed network.
 
 use super::edit::{change, managed};
-use super::lease::awaits_successor;
 use crate::Revision;
 use crate::change::Changes;
 use crate::context::Context;
@@ -73,10 +72,8 @@ fn refuse_held(
     };
     let vm_with = |mac| addresses::vm_with_nic(world, network, mac);
     for address in reservation.addresses() {
-        let lease = world
-            .leases
-            .get(&AddressLease::name(network, address))
-            .filter(|lease| lease.expires > now && !awaits_successor(world, lease));
+        let lease =
+            world.leases.get(&AddressLease::name(network, address)).filter(|lease| lease.expires > now);
         if let Some(mac) = lease.and_then(|lease| lease.mac).filter(|mac| *mac != reservation.mac) {
             let holder = vm_with(mac).map_or_else(|| mac.to_string(), Vm::subject);
             let help = format!("if it does not use it: pvc network lease remove {network} {address}");

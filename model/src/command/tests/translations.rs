@@ -303,17 +303,16 @@ fn remove_old() -> Command {
 }
 
 #[test]
-fn no_other_vm_leases_an_address_that_a_forward_leads_to() {
+fn a_vm_that_is_off_keeps_the_lease_that_a_forward_leads_to() {
     let mut c = with_lease();
     c.ok(forward("lan", "ssh", "tcp 2222 to 10.1.0.101 22"));
     c.ok(end_of_lease());
     assert_eq!(lent(&c), ["10.1.0.101"], "released at a shutdown");
-    c.ok(remove_old());
     c.now += 8 * HOUR * 1000;
     c.ok(Command::Prune);
     c.ok(end_of_lease());
     let kept = c.world.leases_of(vni(1001)).next().expect("the lease");
-    assert!(kept.expires > Timestamp(c.now) && kept.hostname.is_none(), "{kept:?}");
+    assert!(kept.expires > Timestamp(c.now), "{kept:?}");
 
     c.ok(network(RemoveForward { network: name("lan"), forward: name("ssh"), expected_revision: 0 }));
     c.ok(end_of_lease());
@@ -331,9 +330,8 @@ fn a_reservation_gives_an_external_ip_to_a_successor() {
     };
     assert_eq!(c.rule(reserve()), "address-taken");
     c.ok(remove_old());
-    assert_eq!(lent(&c), ["10.1.0.101"]);
-    c.ok(reserve());
     assert!(lent(&c).is_empty());
+    c.ok(reserve());
 }
 
 #[test]
