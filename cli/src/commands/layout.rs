@@ -27,17 +27,14 @@ pub async fn run(cx: &mut Context<'_>, command: LayoutCommand) -> Result<(), Fai
             let Given { text, origin } = input::read(cx, &file)?;
             let layout = Some(read(&text, &origin)?);
             let plan = cx.call(PlanLayoutRequest { layout: layout.clone(), nodes: nodes.clone() }).await?;
+            let is_possible = plan.nodes.iter().all(|node| node.problem.is_empty());
             if dry_run {
-                return cx.reply(
-                    &plan,
-                    |colour| page(&plan, colour),
-                    || plan.nodes.iter().map(|it| it.node.clone()).collect(),
-                );
+                let nodes = || plan.nodes.iter().map(|node| node.node.clone()).collect();
+                cx.reply(&plan, |colour| page(&plan, colour), nodes)?;
+                return if is_possible { Ok(()) } else { Err(Failure::only_exit(Exit::Refused)) };
             }
             // Otherwise the cluster refuses it, or changes no host.
-            if plan.nodes.iter().all(|node| node.problem.is_empty())
-                && plan.nodes.iter().any(|node| !node.unchanged)
-            {
+            if is_possible && plan.nodes.iter().any(|node| !node.unchanged) {
                 if !cx.global.quiet {
                     page(&plan, false).lines().for_each(|line| cx.io.note(line));
                 }

@@ -14,6 +14,7 @@ mod history;
 mod home;
 mod ignored_options;
 mod images;
+mod layouts;
 mod limits;
 mod maintenance;
 mod modify;
