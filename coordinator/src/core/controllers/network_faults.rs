@@ -2,6 +2,7 @@
 //! `network-frr.hv2`. The nodes report a problem only after it has lasted, so the fault is raised at once.
 //! The last report of a silent node stays valid.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -9,16 +10,18 @@ use pvc_model::change::Collection;
 use pvc_model::network::dependency::hidden_hardware;
 use pvc_model::network::probe::{all_sessions_are_down, primary_outage};
 use pvc_model::written::listed;
-use pvc_model::{Command, World, fault};
+use pvc_model::{Command, Fault, World, fault};
 
 use super::super::coordinator::Coordinator;
-use super::{ACTOR, Controller, Finding, Outcome, cluster_fault, fault_commands, outcome_of};
+use super::{ACTOR, Controller, Finding, Outcome, cluster_fault, fault_commands, fault_name, outcome_of};
 
 const KIND: &str = "network-";
 /// The problems of these parts list ports, sessions, servers or rules.
 const LISTING: [&str; 6] = ["nic", "carrier", "bgp", "fabric", "forwarders", "firewall"];
 /// These parts can have several problems at once. The details of each may have counters, or a program's last message.
 const DETAILED: [&str; 3] = ["dhcp", "dns", "links"];
+/// With the named problems, these must fit into a fault.
+const UNNAMED_MAX: usize = 900;
 
 pub(super) struct NetworkFaults {
     coordinator: Coordinator,
@@ -67,10 +70,10 @@ fn commands(world: &World) -> Vec<Command> {
                 continue;
             }
             let help = format!("see `pvc node history {name}` and `pvc node log {name}`");
-            let listed = announced_separately(part, problem);
-            findings.push(
-                Finding::of_node(&format!("{KIND}{part}"), name, problem.clone(), help).affecting(listed),
-            );
+            let kind = format!("{KIND}{part}");
+            let stored = world.faults.get(&fault_name(&kind, name)).map(|stored| &**stored);
+            let objects = affected(announced_separately(part, problem), stored);
+            findings.push(Finding::of_node(&kind, name, problem.clone(), help).affecting(objects));
         }
     }
     let kinds = Vec::from_iter(world.faults.keys().map(fault::kind).filter(|kind| kind.starts_with(KIND)));
@@ -88,6 +91,32 @@ fn announced_separately<'p>(part: &str, problems: &'p str) -> Vec<&'p str> {
     } else {
         Vec::new()
     }
+}
+
+/// A node names the first problems of a long list, and only counts the others. When the list shrinks, some of those get a name.
+/// They are no news, so they stay unnamed here.
+fn affected(entries: Vec<&str>, stored: Option<&Fault>) -> BTreeSet<String> {
+    let unnamed = |number: usize| format!("unnamed problem {number}");
+    let is_stored = |object: &String| stored.is_some_and(|fault| fault.affected.contains_key(object));
+    let mut named = BTreeSet::new();
+    let mut counted: usize = 0;
+    for entry in entries {
+        match count_of_others(entry) {
+            Some(count) => counted = counted.saturating_add(count).min(UNNAMED_MAX),
+            None => _ = named.insert(entry.to_owned()),
+        }
+    }
+    let without_name = counted + named.iter().filter(|object| !is_stored(object)).count();
+    if is_stored(&unnamed(without_name)) {
+        named.retain(is_stored);
+        counted = without_name;
+    }
+    named.extend((1..=counted).map(unnamed));
+    named
+}
+
+fn count_of_others(entry: &str) -> Option<usize> {
+    entry.strip_prefix("and ")?.strip_suffix(" more")?.parse().ok()
 }
 
 fn cluster_faults(world: &World) -> [Option<Command>; 3] {
@@ -161,24 +190,42 @@ mod tests {
         assert!(matches!(&commands(&world)[..], [Command::ClearFault { .. }]));
     }
 
-    #[test]
-    fn an_acknowledgement_hides_no_further_problem_of_dhcp() {
+    /// Returns a function that reports problems of DHCP, acknowledges the fault, and says whether it was announced.
+    fn reporter() -> impl FnMut(&str) -> bool {
         let mut world = World::default();
         let name: Name = "hv1".parse().expect("a name");
         run(&mut world, &Command::FoundNode { name, address: "192.0.2.1:7741".to_owned(), member_id: 1 });
         let fault: Name = "network-dhcp.hv1".parse().expect("a name");
-        let mut is_new = |problems: &str| {
+        move |problems: &str| {
             say(&mut world, &[("dhcp", problems)]);
             for command in commands(&world) {
                 run(&mut world, &command);
             }
+            assert!(commands(&world).is_empty(), "it is said once");
             let was_acknowledged = world.faults[&fault].acknowledged_by.is_some();
             run(&mut world, &Command::AckFault { name: fault.clone() });
             !was_acknowledged
-        };
+        }
+    }
+
+    #[test]
+    fn an_acknowledgement_hides_no_further_problem_of_dhcp() {
+        let mut is_new = reporter();
         assert!(is_new("range 1 is full"));
         assert!(is_new("range 1 is full; range 2 is full"));
         assert!(is_new("dhcp4 ended: process 7; range 1 is full"));
         assert!(!is_new("dhcp4 ended: process 8; range 1 is full"));
+    }
+
+    #[test]
+    fn a_long_list_is_not_announced_again_when_it_shrinks() {
+        let mut is_new = reporter();
+        assert!(is_new("a; b; and 2 more"));
+        assert!(is_new("a; b; and 3 more"));
+        assert!(!is_new("a; b; and 2 more"));
+        assert!(!is_new("b; c; and 1 more"));
+        assert!(!is_new("c; d"));
+        assert!(is_new("c; d; and 1 more"));
+        assert!(is_new("d; e; and 1 more"), "e has replaced c");
     }
 }
