@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 const KINDS: [&str; 3] = ["vxlan", "vlan", "vmbr"];
 /// Names that PVC gives to bridges of the administrator.
 const NAMES: [&str; 3] = ["brupstream", "brcluster", "brstorage"];
-const TABLES: [&str; 2] = ["inet", "bridge"];
+const TABLES: [&str; 3] = ["inet", "bridge", "ip"];
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]

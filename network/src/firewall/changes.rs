@@ -241,6 +241,7 @@ impl<'a> Message<'a> {
         }
         let family = match self.family {
             1 => Family::Inet,
+            2 => Family::Ip,
             7 => Family::Bridge,
             _ => return None,
         };

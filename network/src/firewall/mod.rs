@@ -1,4 +1,4 @@
-//! The firewall: two nftables tables, `inet pvc` and `bridge pvc`. It never changes other tables.
+//! The firewall: the nftables tables `inet pvc`, `bridge pvc` and `ip pvc`. It never changes other tables.
 //!
 //! ```text
 //! plan ──▶ routed, translation, ports: tables as values ──▶ differences from what was written last ──▶ one nft transaction
@@ -25,6 +25,7 @@ mod routed;
 mod rules;
 mod table;
 mod translation;
+mod ways;
 
 use std::path::PathBuf;
 
@@ -59,6 +60,7 @@ pub struct Firewall {
     monitor: Option<Monitor>,
     routed: TableState,
     ports: TableState,
+    ways: TableState,
     rules: Rules,
     flows: Flows,
     /// What could not be applied, while everything else was.
@@ -112,17 +114,17 @@ pub async fn refused(vni: Vni, acl: &Acl) -> Result<Vec<(Name, String)>, NftErro
     Ok(all)
 }
 
-/// Both tables of a host with this plan, for users and tests. `internal`: the cluster's own networks.
+/// The tables of a host with this plan, for users and tests. `internal`: the cluster's own networks.
 pub fn script(plan: &HostPlan, internal: &[IpNet]) -> String {
     let mut rules = Rules::default();
     rules.update(&plan.networks);
     let around = Around { hosts: routed::hosts(plan, internal), ..Around::default() };
     let routed = routed_of(plan, &around, &rules.settle().0);
-    let tables = routed.into_iter().chain(ports_of(plan));
+    let tables = routed.into_iter().chain(ports_of(plan)).chain(ways::table(plan));
     tables.map(|table| table.whole(&Counts::new())).collect()
 }
 
-/// Removes both tables, for a host that leaves the cluster.
+/// Removes all tables, for a host that leaves the cluster.
 pub async fn clear() -> Result<(), NftError> {
     nft::run(Family::ALL.map(Family::removal).concat()).await
 }
@@ -142,6 +144,7 @@ impl Firewall {
             monitor: None,
             routed: TableState::new(Family::Inet),
             ports: TableState::new(Family::Bridge),
+            ways: TableState::new(Family::Ip),
             rules: Rules::default(),
             flows,
             complaint: String::new(),
@@ -171,12 +174,17 @@ impl Firewall {
         let Some(heard) = monitor.heard().await.map_err(deaf)? else {
             self.routed.is_known = false;
             self.ports.is_known = false;
+            self.ways.is_known = false;
             return Ok(vec!["changes of nftables were missed".to_owned()]);
         };
         let mut said = Vec::new();
         for transaction in heard {
             for (family, what) in transaction.touched {
-                let table = if family == Family::Inet { &mut self.routed } else { &mut self.ports };
+                let table = match family {
+                    Family::Inet => &mut self.routed,
+                    Family::Bridge => &mut self.ports,
+                    Family::Ip => &mut self.ways,
+                };
                 table.is_known = false;
                 said.push(format!("{} {what} ({} pvc)", transaction.by, family.as_str()));
             }
@@ -184,14 +192,16 @@ impl Firewall {
         Ok(said)
     }
 
-    /// Changes both tables in one transaction. None: the table is removed. Returns what was done.
+    /// Changes all tables in one transaction. None: the table is removed. Returns what was done.
     async fn write(
         &mut self,
         routed: &Option<Table>,
         ports: &Option<Table>,
+        ways: &Option<Table>,
     ) -> Result<Vec<String>, NftError> {
         let (mut script, mut said) = (String::new(), Vec::new());
-        for (table, wanted) in [(&mut self.routed, routed), (&mut self.ports, ports)] {
+        for (table, wanted) in [(&mut self.routed, routed), (&mut self.ports, ports), (&mut self.ways, ways)]
+        {
             if let Some(change) = table.change(wanted).await? {
                 // Until nft confirms the change, the table's state is unknown: this pass may be aborted in between.
                 table.is_known = false;
@@ -207,7 +217,8 @@ impl Firewall {
             Some(monitor) => monitor.was_alone().await.unwrap_or(false),
             None => false,
         };
-        for (table, wanted) in [(&mut self.routed, routed), (&mut self.ports, ports)] {
+        for (table, wanted) in [(&mut self.routed, routed), (&mut self.ports, ports), (&mut self.ways, ways)]
+        {
             table.written.clone_from(wanted);
             table.is_known = alone;
         }
@@ -251,7 +262,7 @@ impl TableState {
         }
         let counts = match self.family {
             Family::Inet => nft::counts(self.family).await?,
-            Family::Bridge => Counts::new(),
+            Family::Bridge | Family::Ip => Counts::new(),
         };
         Ok(Some(Change { script: wanted.whole(&counts), said: format!("wrote {shown}") }))
     }
@@ -271,6 +282,7 @@ impl Reconciler for Firewall {
         let ports = ports_of(plan);
         let served = servable(&self.site.node, plan, &devices);
         let plan = &*served;
+        let ways = ways::table(plan);
         self.rules.update(&plan.networks);
         let internal = networks::internal(&self.site, &devices).await;
         let internal = internal
@@ -289,13 +301,13 @@ impl Reconciler for Firewall {
 
         let (mut chains, mut complaints) = self.rules.settle();
         let mut routed = routed_of(plan, &around, &chains);
-        let mut written = self.write(&routed, &ports).await;
+        let mut written = self.write(&routed, &ports, &ways).await;
         if let Err(NftError::Refused(_)) = &written
             && self.rules.examine(&chains, self.routed.written.as_ref()).await.map_err(failed)?
         {
             (chains, complaints) = self.rules.settle();
             routed = routed_of(plan, &around, &chains);
-            written = self.write(&routed, &ports).await;
+            written = self.write(&routed, &ports, &ways).await;
         }
         let written = written.map_err(failed)?;
         if self.pressure == around.pressure {

@@ -267,7 +267,7 @@ fn services() -> Vec<NftRule> {
     ]
 }
 
-fn prefixes(networks: &[IpNet], v4: bool) -> Set {
+pub fn prefixes(networks: &[IpNet], v4: bool) -> Set {
     let kind = if v4 { "type ipv4_addr; flags interval" } else { "type ipv6_addr; flags interval" };
     let mut set = Set::of(kind);
     let networks: Vec<IpNet> =

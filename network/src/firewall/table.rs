@@ -11,7 +11,7 @@ use pvc_model::Name;
 
 use super::index::Keys;
 
-/// The name of both tables.
+/// The name of all tables.
 pub const NAME: &str = "pvc";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,15 +20,18 @@ pub enum Family {
     Inet,
     /// Frames that guests' NICs send.
     Bridge,
+    /// IPv4 packets that are copied.
+    Ip,
 }
 
 impl Family {
-    pub const ALL: [Family; 2] = [Family::Inet, Family::Bridge];
+    pub const ALL: [Family; 3] = [Family::Inet, Family::Bridge, Family::Ip];
 
     pub fn as_str(self) -> &'static str {
         match self {
             Family::Inet => "inet",
             Family::Bridge => "bridge",
+            Family::Ip => "ip",
         }
     }
 

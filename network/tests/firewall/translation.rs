@@ -143,6 +143,27 @@ fn guests_are_reached_by_ports_and_addresses_outside() {
     assert!(lab.outside.connects("192.0.2.9:443", SOON).is_some(), "without the forward, the host answers");
 }
 
+#[test]
+fn a_connection_survives_a_hand_over_by_each_way_in() {
+    let Some(lab) = Lab::new() else { return };
+    lab.host.ip(&["addr add 192.0.2.9/24 dev upstream0", "addr add 192.0.2.50/32 dev upstream0"]);
+    let forwards = vec![forward("tcp -:443 to 10.1.0.7:8443"), forward("tcp -:444 to 10.1.0.7:8443")];
+    let addresses = vec![outside_address("192.0.2.50", "10.1.0.7")];
+    let mut host = lab.host.firewall(site());
+    host.reconcile(&plan(Translation { nat: true, forwards, addresses }));
+    let listener = lab.first.run(|| TcpListener::bind("0.0.0.0:8443")).expect("a listener");
+    for way in ["192.0.2.50:8443", "192.0.2.9:443", "192.0.2.9:444"] {
+        let mut client = lab.outside.run(move || TcpStream::connect(way)).expect("a connection");
+        client.set_read_timeout(Some(SOON)).expect("a time");
+        let (mut server, _) = listener.accept().expect("a connection");
+        lab.host.program("conntrack", "--flush").expect("the host forgets its connections");
+        for _ in 0..2 {
+            server.write_all(b"!").expect(way);
+            client.read_exact(&mut [0]).expect(way);
+        }
+    }
+}
+
 fn udp_socket(ns: &Ns, at: &'static str) -> UdpSocket {
     let socket = ns.run(move || UdpSocket::bind(at)).expect("a socket");
     socket.set_read_timeout(Some(SOON)).expect("a time");
