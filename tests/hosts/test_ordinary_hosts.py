@@ -118,6 +118,11 @@ def a_vm_is_in_the_lan_and_migrates(site: OrdinarySite, guest: pathlib.Path) -> 
         the_vm_answers(site)
 
 
+def no_link_has_a_fault(site: OrdinarySite) -> None:
+    faults = pvc("cluster fault list", on=site.workstation).get("faults", [])
+    assert not [fault for fault in faults if fault["meta"]["name"].startswith(("network-carrier.", "network-nic."))], faults
+
+
 def a_corrected_layout_follows_a_wrong_one(site: OrdinarySite, server: OrdinaryServer) -> None:
     def apply(gateway: str) -> str:
         network = {"name": "cluster", "link": server.nic, "subnet": SUBNET, "gateway": gateway, "bridge": True}
@@ -181,6 +186,7 @@ def test_a_cluster_from_its_creation_to_its_end(lab: Lab, guest: pathlib.Path) -
         root_knows_another_cluster_with_this_name(site.servers[0])
         the_cluster_is_created(site)
         a_vm_is_in_the_lan_and_migrates(site, guest)
+        no_link_has_a_fault(site)
         it_is_upgraded_from_a_directory(site)
         a_server_with_another_nic_replaces_a_dead_one(site)
         it_is_destroyed(site)

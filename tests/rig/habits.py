@@ -38,7 +38,7 @@ class SiteWithHabits(OrdinarySite):
 
     def use_network_manager(self, server: OrdinaryServer) -> None:
         server.run(*APT, "install", "network-manager", within=600)
-        # udev does not see the NICs of a container, and NetworkManager leaves veth devices alone.
+        # NetworkManager leaves veth devices alone, unless a read-only /sys makes it ignore udev.
         profile = f"[connection]\nid=site\ntype=ethernet\ninterface-name={server.nic}\n[ipv4]\nmethod=auto\n[ipv6]\nmethod=ignore\n"
         settings = server.root / "etc/NetworkManager/system-connections/site.nmconnection"
         settings.write_text(profile)

@@ -116,7 +116,7 @@ class Host:
         (etc / "machine-id").write_text(f"{uuid.uuid4().hex}\n")
         (etc / "hosts").write_text("127.0.0.1 localhost\n")
         (self.root / "var/log/journal").mkdir(exist_ok=True)
-        # /sys has the machine's devices, so udev knows none of the host's. With a read-only /sys, networkd does not wait for udev.
+        # With a read-only /sys, networkd does not wait for udev.
         start = "mount -o remount,bind,ro /sys && exec /usr/lib/systemd/systemd-networkd"
         drop_in = etc / "systemd/system/systemd-networkd.service.d/lab.conf"
         drop_in.parent.mkdir()
@@ -128,7 +128,9 @@ class Host:
         self.plug_in()
         binds = [f"--bind={self.lab.shared}:{SHARED}", "--bind=/dev/net/tun"]
         binds.append(f"--bind-ro={self.lab.packages}:{PACKAGES}")
-        words = ["systemd-nspawn", "--quiet", "--directory", self.root, "--boot", "--machine", self.netns]
+        # nspawn mounts /sys before it enters the host's network, so /sys would list the NICs of the machine.
+        words = ["nsenter", f"--net=/run/netns/{self.netns}"]
+        words += ["systemd-nspawn", "--quiet", "--directory", self.root, "--boot", "--machine", self.netns]
         words += ["--register=no", f"--network-namespace-path=/run/netns/{self.netns}", "--capability=all", *binds]
         environment = os.environ | {
             "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "1",  # sysctls as on a host

@@ -66,7 +66,7 @@ class OrdinarySite(Site):
         etc = server.root / "etc"
         (etc / "hosts").write_text(f"127.0.0.1 localhost\n127.0.1.1 {server.name}\n")
         (etc / "resolv.conf").write_text("")
-        # Debian writes allow-hotplug, but udev does not see the NICs of a container.
+        # Debian writes allow-hotplug, but the boot does not wait for such a NIC.
         (etc / "network/interfaces").write_text(f"auto lo {server.nic}\niface lo inet loopback\niface {server.nic} inet dhcp\n")
         self.lab.power_on(server)
         wait_for("the name server", lambda: server.succeeds("getent", "hosts", self.mirror), within=60)
