@@ -114,7 +114,11 @@ pub(super) fn report(draft: &mut Draft<'_>, vm: &Vm, node: &Name, report: &Migra
         // The target's report counts only after the source's. As long as the guest still exists at the
         // source, it may yet arrive at the target.
         (MigrationPhase::Transferring, MigrationEvent::Absent) if from_target && migration.source_absent => {
-            let why = "the VM was lost during the migration; it is started again";
+            let why = if vm.desired == Power::On {
+                "the VM was lost during the migration; it is started again"
+            } else {
+                "the VM was powered off during the migration"
+            };
             end_at_source(draft, vm, TaskState::Failed, why);
         }
         // The report is late, or the node is not the one that decides this. It is ignored.

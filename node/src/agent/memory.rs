@@ -9,7 +9,7 @@ use pvc_model::{Name, Timestamp, Vm};
 use tokio::time::Instant;
 
 use super::changes::ChangeMemory;
-use super::decide::Action;
+use super::decide::{Action, DecisionInput};
 use super::facts::FactsMemory;
 use super::firmware::FirmwareMemory;
 use super::hangs::Flush;
@@ -27,6 +27,9 @@ const STALLED_TOLD: Duration = Duration::from_secs(10);
 /// A guest whose processors have stood still for this long is shown to users. At the end of every migration they do so
 /// for a moment.
 const STANDING_TOLD: Duration = Duration::from_secs(3);
+/// Longer than a migration may be without progress before it is cancelled.
+const TRANSFER_HUNG_AFTER: Duration = Duration::from_secs(150);
+const TRANSFER_HUNG: &str = "its live migration makes no progress, and QEMU does not end it";
 
 /// The work on a guest that is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +82,14 @@ pub struct Standing {
     pub again_at: Instant,
 }
 
+/// The last progress of a migration from this node.
+#[derive(Clone, Debug)]
+struct Transfer {
+    task: Name,
+    progress: String,
+    since: Instant,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct VmMemory {
     boot_generation: u64,
@@ -101,6 +112,7 @@ pub struct VmMemory {
     pub lease_life: u64,
     pub going_off: Option<GoingOff>,
     pub sending: Option<(Name, Sending)>,
+    transfer: Option<Transfer>,
     /// The guest was already `PausedByMigration` before its transfer, so that says nothing about this one.
     pub was_left_paused_before: bool,
     /// The VM had a migration at the last decision.
@@ -171,6 +183,21 @@ impl VmMemory {
         }
     }
 
+    /// A migration that this daemon has lost track of shows no progress, so it counts only once it is cancelled.
+    pub fn follow_transfer(&mut self, vm: &Vm, input: &DecisionInput<'_>) {
+        let known = self.transfer.take();
+        let Some(migration) = vm.migration.as_ref().filter(|migration| migration.from == *input.me) else {
+            return;
+        };
+        let is_watched = matches!(&self.sending, Some((task, Sending::UnderWay)) if *task == migration.task);
+        if input.guest.is_some() && (is_watched || migration.cancel) {
+            let new =
+                Transfer { task: migration.task.clone(), progress: input.progress.clone(), since: input.now };
+            let unchanged = known.filter(|known| known.task == new.task && known.progress == new.progress);
+            self.transfer = Some(unchanged.unwrap_or(new));
+        }
+    }
+
     pub fn saw_running(&mut self, now: Instant) {
         let since = *self.running_since.get_or_insert(now);
         self.uncertain_since = None;
@@ -188,8 +215,11 @@ impl VmMemory {
         self.stalled = Some(Stalled { why, since, again_at: now + STALLED_AGAIN });
     }
 
-    /// A problem to show to users: the guest has been waiting for its disks, or has stood still, for a while.
+    /// A problem to show to users: the guest has been waiting for its disks, or it or its migration has stood still, for a while.
     pub fn trouble(&self, now: Instant) -> Option<&str> {
+        if self.transfer.as_ref().is_some_and(|transfer| now >= transfer.since + TRANSFER_HUNG_AFTER) {
+            return Some(TRANSFER_HUNG);
+        }
         let stalled =
             self.stalled.as_ref().map(|stalled| (stalled.why.as_str(), stalled.since, STALLED_TOLD));
         let standing = self.standing.as_ref().map(|standing| (standing.why, standing.since, STANDING_TOLD));

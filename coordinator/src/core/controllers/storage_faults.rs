@@ -98,7 +98,12 @@ fn troubles(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> Vec<Finding> {
                 "a VM that waits continues automatically when the cause is gone; see `pvc why vm {}`",
                 vm.meta.name
             );
-            found.push(Finding::new(fault_name(VM, &vm.meta.name), vm.subject(), why.clone(), help));
+            found.push(Finding::new(
+                fault_name(VM, &vm.meta.name),
+                vm.subject(),
+                why.clone(),
+                with_way_out(help, vm),
+            ));
         }
         found.extend(
             hang::remedies(world, node)
@@ -123,7 +128,17 @@ fn blocked(world: &World, node: &Name, vm: &Vm, remedy: Result<Remedy, NoRemedy>
             format!("the VM waits until the cause is gone, because {why}; see `pvc why vm {}`", vm.meta.name)
         }
     };
-    Some(Finding::new(fault_name(VM, &vm.meta.name), vm.subject(), message, help).affecting([outlook]))
+    Some(
+        Finding::new(fault_name(VM, &vm.meta.name), vm.subject(), message, with_way_out(help, vm))
+            .affecting([outlook]),
+    )
+}
+
+fn with_way_out(help: String, vm: &Vm) -> String {
+    if vm.migration.is_none() {
+        return help;
+    }
+    format!("{help}. If its migration hangs, `pvc vm stop {}` ends that, and powers the VM off", vm.meta.name)
 }
 
 /// One fault for each pool that is nearly full. What a silent node has reported of a shared pool is out of date.

@@ -293,3 +293,30 @@ fn a_guest_that_crashes_stays_on_its_host_and_is_counted() {
         assert_eq!(cluster.vm("a").restart_count(), count);
     }
 }
+
+#[test]
+fn a_stop_ends_a_migration_that_hangs_and_waits_for_both_hosts() {
+    for (is_blocked, arrives) in [(true, false), (false, false), (false, true)] {
+        let mut cluster = cluster("shared");
+        cluster.ok(MigrateVm { name: name("a"), node: Some(name("hv3")), method: None });
+        cluster.tells("hv3", "a", MigrationEvent::Ready);
+        assert_eq!(cluster.rule(StopVm { name: name("a") }), "vm-busy");
+        if is_blocked {
+            report_hang(&mut cluster, Some(Hang::Emulator));
+        } else {
+            let mut facts = hv2(&cluster).status.facts.clone();
+            facts.storage.stalled.insert(cluster.vm("a").uid(), "its migration hangs".to_owned());
+            cluster.tells_facts("hv2", facts);
+        }
+        cluster.ok(StopVm { name: name("a") });
+        let stop = cluster.vm("a").task.expect("the stop");
+        assert!(cluster.vm("a").migration.is_some_and(|migration| migration.cancel));
+        cluster.tells("hv2", "a", MigrationEvent::Absent);
+        assert_eq!(cluster.rule(StartVm { name: name("a"), node: None }), "vm-busy");
+        cluster.tells("hv3", "a", if arrives { MigrationEvent::Arrived } else { MigrationEvent::Absent });
+        assert!(cluster.vm("a").placed_on(&name(if arrives { "hv3" } else { "hv2" })));
+        assert_eq!(cluster.world.tasks[&stop].state, TaskState::Running);
+        cluster.sees("a", ObservedPhase::Stopped);
+        assert_eq!(cluster.world.tasks[&stop].state, TaskState::Succeeded);
+    }
+}

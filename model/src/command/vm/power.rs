@@ -280,7 +280,19 @@ fn run_task(
     verb: &str,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
-    with_task(Draft::new(world, format!("{verb} {}", vm.subject()), context), vm, kind, rank)
+    let mut draft = Draft::new(world, format!("{verb} {}", vm.subject()), context);
+    if let Some(task) = hung_migration(world, &vm).filter(|_| rank == Rank::PowerOff) {
+        // Its claims stay, but are not in the way. The VM is proven off only after its nodes have reported its end.
+        draft.cancel_task(task);
+        draft.task = Some(task.clone());
+    }
+    with_task(draft, vm, kind, rank)
+}
+
+/// The task of a live migration that may end only with the guest at its source.
+fn hung_migration<'v>(world: &World, vm: &'v Vm) -> Option<&'v Name> {
+    let is_hung = world.hang_of(vm).is_some() || storage::stall(world, vm).is_some();
+    vm.migration.as_ref().filter(|_| is_hung).map(|migration| &migration.task)
 }
 
 /// Stores the VM with its new task.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pvc_model::command::{MigrationEvent, MigrationReport};
-use pvc_model::vm::{Migration, MigrationPhase, Placement};
+use pvc_model::vm::{Migration, MigrationPhase, Placement, Power};
 use pvc_model::{Name, Vm};
 
 use super::{Action, BRIDGE_LOOK, DecisionInput, Verdict, bridge_wait};
@@ -37,6 +37,8 @@ pub(super) fn send(
         }
         // The guest is blocked, so a cancellation would hang too.
         (Some(_), _) if vm.release && vm.waits.is_some() => verdict.action = Action::PowerOff,
+        // A user has stopped the VM, because its migration hangs.
+        (Some(_), _) if migration.cancel && vm.desired != Power::On => verdict.action = Action::PowerOff,
         (Some(_), Some(Sending::UnderWay)) if migration.cancel => verdict.action = Action::CancelMigration,
         (_, Some(Sending::UnderWay)) => {}
         (None, _) => verdict.word = word(MigrationEvent::Absent, ""),

@@ -53,6 +53,8 @@ pub struct DecisionInput<'a> {
     pub guest: Option<&'a Guest>,
     /// The guest's emulator does not answer.
     pub is_hung: bool,
+    /// What its migration from this node has sent so far, in words.
+    pub progress: String,
     /// Why the VM's volumes can't be used yet; empty when they can.
     pub volumes_wait: String,
     /// What the guest must have. None: not all volumes are ready.
@@ -128,6 +130,7 @@ impl Verdict {
 
 pub fn decide(vm: &Vm, input: &DecisionInput<'_>, memory: &mut VmMemory) -> Verdict {
     memory.follow(vm);
+    memory.follow_transfer(vm, input);
     let Some(placement) = &vm.placement else { return Verdict::nothing() };
     let migration = vm.migration.as_ref();
     // Below this level any new intent resumes a guest. Each step of a migration raises it, also its end.

@@ -89,6 +89,7 @@ fn input<'a>(me: &'a Name, guest: Option<&'a Guest>) -> DecisionInput<'a> {
         lease_life: 1,
         guest,
         is_hung: false,
+        progress: String::new(),
         wanted: None,
         volumes_wait: String::new(),
         missing_bridge: None,
@@ -315,4 +316,26 @@ fn the_nics_of_a_guest_are_changed_after_its_power_button_was_pressed() {
     assert_eq!(decided_by("hv1", &vm, Some(&running), &mut memory).action, Action::PowerButton);
     let pressed = Guest { state: GuestState::ShuttingDown, ..running };
     assert_eq!(decided_by("hv1", &vm, Some(&pressed), &mut memory).action, Action::Nics);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_migration_that_does_not_end_is_a_fault_and_a_stop_ends_its_source() {
+    let (mut vm, task) = on_its_way();
+    vm.migration.as_mut().expect("it is on its way").phase = MigrationPhase::Transferring;
+    let (me, source) = (name("hv1"), guest(&vm, false, 1));
+    let mut memory = VmMemory::default();
+    memory.sending = Some((task, Sending::UnderWay));
+    for (progress, is_fault) in [("1", false), ("2", false), ("3", false), ("3", false), ("3", true)] {
+        decide(
+            &vm,
+            &DecisionInput { progress: progress.to_owned(), ..input(&me, Some(&source)) },
+            &mut memory,
+        );
+        assert_eq!(memory.trouble(Instant::now()).is_some(), is_fault);
+        tokio::time::advance(Duration::from_secs(100)).await;
+    }
+    vm.migration.as_mut().expect("it is on its way").cancel = true;
+    assert_eq!(decided_by("hv1", &vm, Some(&source), &mut memory).action, Action::CancelMigration);
+    vm.desired = pvc_model::vm::Power::Off;
+    assert_eq!(decided_by("hv1", &vm, Some(&source), &mut memory).action, Action::PowerOff);
 }
