@@ -159,6 +159,7 @@ impl Agent {
         let missing_bridge = if guest.is_none() { self.missing_bridge(vm) } else { None };
         let starts_wait = if self.starts_are_full(now) { STARTS_WAIT } else { "" };
         let ending = self.endings.get(&vm.uid()).map(|e| in_words(e).to_string());
+        let is_in_snapshot = self.volumes_busy.values().any(|work| work.guest == Some(vm.uid()));
         let progress = vm.migration.as_ref().and_then(|migration| {
             self.payload.lock().progress.get(&migration.task).map(|work| work.text.clone())
         });
@@ -176,6 +177,7 @@ impl Agent {
             guarded,
             guest,
             is_hung: self.hangs.is_emulator_hung(vm.uid()),
+            is_in_snapshot,
             progress: progress.unwrap_or_default(),
             volumes_wait,
             wanted: guest.and_then(|guest| changes::wanted(&self.view, vm, guest.stamp.spec_generation)),

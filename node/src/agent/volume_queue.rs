@@ -37,7 +37,7 @@ pub(super) struct VolumeSaid {
 pub(super) struct VolumeWork {
     cancel: CancellationToken,
     /// The running guest of which it takes a snapshot.
-    guest: Option<Uid>,
+    pub guest: Option<Uid>,
 }
 
 impl Agent {

@@ -53,6 +53,8 @@ pub struct DecisionInput<'a> {
     pub guest: Option<&'a Guest>,
     /// The guest's emulator does not answer.
     pub is_hung: bool,
+    /// This node is taking a snapshot of the guest.
+    pub is_in_snapshot: bool,
     /// What its migration from this node has sent so far, in words.
     pub progress: String,
     /// Why the VM's volumes can't be used yet; empty when they can.
@@ -274,6 +276,9 @@ fn stands_still(
         GuestState::Starting | GuestState::Running | GuestState::ShuttingDown => {
             memory.standing = None;
             return None;
+        }
+        GuestState::Paused | GuestState::PausedByMigration if input.is_in_snapshot => {
+            "its CPUs are paused while a snapshot is taken; `pvc task list` shows its progress"
         }
         GuestState::Paused | GuestState::PausedByMigration => {
             "its CPUs are paused; `pvc vm start` resumes it"

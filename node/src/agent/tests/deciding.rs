@@ -89,6 +89,7 @@ fn input<'a>(me: &'a Name, guest: Option<&'a Guest>) -> DecisionInput<'a> {
         lease_life: 1,
         guest,
         is_hung: false,
+        is_in_snapshot: false,
         progress: String::new(),
         wanted: None,
         volumes_wait: String::new(),
@@ -338,4 +339,17 @@ async fn a_migration_that_does_not_end_is_a_fault_and_a_stop_ends_its_source() {
     assert_eq!(decided_by("hv1", &vm, Some(&source), &mut memory).action, Action::CancelMigration);
     vm.desired = pvc_model::vm::Power::Off;
     assert_eq!(decided_by("hv1", &vm, Some(&source), &mut memory).action, Action::PowerOff);
+}
+
+#[test]
+fn no_start_is_advised_for_a_guest_that_a_snapshot_has_paused() {
+    let (mut vm, _) = on_its_way();
+    vm.migration = None;
+    let (me, paused) = (name("hv1"), Guest { state: GuestState::Paused, ..guest(&vm, false, 1) });
+    let mut memory = VmMemory::default();
+    for is_in_snapshot in [true, false] {
+        decide(&vm, &DecisionInput { is_in_snapshot, ..input(&me, Some(&paused)) }, &mut memory);
+        let why = memory.trouble(Instant::now() + Duration::from_secs(60)).expect("a fault");
+        assert_eq!(why.contains("pvc vm start"), !is_in_snapshot, "{why}");
+    }
 }
