@@ -25,6 +25,7 @@ use pvc_model::written::clip;
 use pvc_proto::v1::ImportVmRequest;
 
 pub use files::{IMAGES_MAX, Images, Role, Upload};
+pub use libvirt::DomainFiles;
 pub use place::{Cluster, Placed};
 pub use report::Report;
 pub use survey::{Names, Survey};

@@ -279,3 +279,5 @@ def test_two_domains_do_not_get_one_file(hosts: Cluster) -> None:
     Path("a.xml").write_text(DOMAIN)
     Path("b.xml").write_text(DOMAIN.replace(">a<", ">b<").replace("/images/", "/others/"))
     refused("vm import a.xml b.xml --dry-run", "also taken for the VM of a.xml")
+    refused("vm import b.xml", "also taken for the VM of a.xml")
+    pvc("vm import b.xml --disk vda=disk --dry-run")

@@ -14,11 +14,13 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use pvc_import::archive::sparse::Extent;
-use pvc_import::{DESCRIPTORS, FIRMWARE_LABELS, VMDK_DESCRIPTOR_BYTES_MAX, ending};
+use pvc_import::{
+    DESCRIPTORS, DomainFiles, FIRMWARE_LABELS, TEXT_BYTES_MAX, VMDK_DESCRIPTOR_BYTES_MAX, ending,
+};
 use pvc_proto::v1::{FilePart, VmImportPlan};
 
 pub use self::request::Depth;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::upload::local::{self, Stdin};
 use crate::upload::{Identity, Part, Source, Window, frozen, split};
 
@@ -189,6 +191,37 @@ impl SavedVm {
         parts.filter_map(|part| self.path_of(&part.file)?.canonicalize().ok()).collect()
     }
 
+    /// Refuses a file that another domain in the directory would get too, whenever that one is imported.
+    pub fn refuse_file_of_neighbour(&self, plan: &VmImportPlan) -> Result<(), Failure> {
+        let mut found = self.files_of_domain(plan);
+        found.retain(|file| {
+            self.given.values().all(|given| given.path.canonicalize().ok().as_ref() != Some(file))
+        });
+        let Some(own) = self.domain(&self.descriptor).filter(|_| !found.is_empty()) else { return Ok(()) };
+        for descriptor in self.files.keys().filter(|name| !name.contains('/')) {
+            let Some(other) = self.domain(descriptor).filter(|other| other.name != own.name) else {
+                continue;
+            };
+            let file_of =
+                |names: &Vec<String>| names.iter().find_map(|name| self.path_of(name))?.canonicalize().ok();
+            if let Some(file) = other.disks.iter().filter_map(file_of).find(|file| found.contains(file)) {
+                let detail = format!("{} is also taken for the VM of {descriptor}", file.display());
+                return Err(Failure::new(Exit::Refused, &self.shown, detail).rule("file-of-one-disk").help(
+                    "keep each VM in a directory of its own, or name this VM's file with --disk DISK=PATH",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// None: this is no XML of a domain in a directory.
+    fn domain(&self, name: &str) -> Option<DomainFiles> {
+        if ending(name) != "xml" || self.files.get(name)?.size_bytes > TEXT_BYTES_MAX as u64 {
+            return None;
+        }
+        DomainFiles::read(&std::fs::read_to_string(self.path_of(name)?).ok()?)
+    }
+
     /// One file of the import's task.
     pub fn source(&mut self, name: &str, parts: &[FilePart]) -> Result<Source, Failure> {
         let mut opened = Vec::new();
@@ -292,6 +325,34 @@ mod tests {
         let plan =
             VmImportPlan { files: vec![ImportFile { name: "disk".into(), parts }], ..Default::default() };
         SavedVm::open(source, &mut None).unwrap().check(&plan, false).map_err(|failure| failure.detail)
+    }
+
+    #[test]
+    fn a_domain_does_not_get_the_file_of_its_neighbour() {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |file: &str, name: &str, disk: &str| {
+            let disk = format!("<disk type='file'><source file='{disk}'/></disk>");
+            let domain = format!("<domain><name>{name}</name><devices>{disk}</devices></domain>");
+            std::fs::write(directory.path().join(file), domain).unwrap();
+        };
+        let refusal = |file: &str| {
+            let mut saved = SavedVm::open(&directory.path().join("a.xml"), &mut None).unwrap();
+            if file.contains('/') {
+                saved.give("vda", &directory.path().join("disk"), &mut None).unwrap();
+            }
+            let parts = vec![FilePart { file: file.into(), ..FilePart::default() }];
+            let plan =
+                VmImportPlan { files: vec![ImportFile { name: "disk".into(), parts }], ..Default::default() };
+            saved.refuse_file_of_neighbour(&plan).err().map(|failure| failure.detail)
+        };
+        std::fs::write(directory.path().join("disk"), [1; 512]).unwrap();
+        write("a.xml", "a", "/a/disk");
+        write("earlier.xml", "a", "/a/disk");
+        write("b.xml", "b", "/b/other");
+        assert_eq!(refusal("disk"), None);
+        write("b.xml", "b", "/b/disk");
+        assert!(refusal("disk").unwrap().contains("the VM of b.xml"));
+        assert_eq!(refusal("vda/disk"), None);
     }
 
     #[test]

@@ -15,6 +15,8 @@ use crate::xml::{self, Element, attribute, attribute_of, child, children, value}
 use crate::{has_parent, unreadable};
 
 const DISKS_MAX: usize = 256;
+/// The copy of a device or of an image in Ceph may have got one.
+const ENDINGS: [&str; 4] = ["", ".raw", ".img", ".qcow2"];
 const READ: [&str; 21] = [
     "@type",
     "@device",
@@ -39,6 +41,25 @@ const READ: [&str; 21] = [
     "auth",
 ];
 
+/// The files that an import of a domain would look for.
+pub struct DomainFiles {
+    pub name: String,
+    /// For each disk that is no CD, the names that its file may have. The first that exists counts.
+    pub disks: Vec<Vec<String>>,
+}
+
+impl DomainFiles {
+    /// None: the text describes no domain.
+    pub fn read(text: &str) -> Option<Self> {
+        let domain = xml::parse(text).ok().filter(|root| xml::kind(root) == "domain")?;
+        let disks = children(child(&domain, "devices")?, "disk")
+            .filter(|disk| matches!(attribute(disk, "device"), "" | "disk"))
+            .map(|disk| ENDINGS.map(|ending| format!("{}{ending}", base_name(path_of(disk)))).to_vec())
+            .collect();
+        Some(DomainFiles { name: value(&domain, "name"), disks })
+    }
+}
+
 /// Returns the places in the boot order, with the labels.
 pub(super) fn read(
     machine: &mut Machine,
@@ -56,10 +77,7 @@ pub(super) fn read(
     let (mut booted, mut names) = (Vec::new(), BTreeSet::new());
     for element in elements {
         let (label, path) = (attribute_of(element, "target", "dev"), path_of(element));
-        let name = files.map_or_else(
-            || path.to_owned(),
-            |files| files.first_of(base_name(path), &["", ".raw", ".img", ".qcow2"]),
-        );
+        let name = files.map_or_else(|| path.to_owned(), |files| files.first_of(base_name(path), &ENDINGS));
         match (attribute(element, "device"), files) {
             ("cdrom", Some(files))
                 if let Some(content) = files.cd(&described_cd(element, &name), &mut machine.report) =>

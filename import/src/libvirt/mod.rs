@@ -10,6 +10,7 @@ use pvc_model::pci::OTHER_DEVICES_MAX;
 use pvc_proto::v1::Firmware;
 
 use self::buses::Buses;
+pub use self::disks::DomainFiles;
 use crate::files::{Files, base_name};
 use crate::machine::{Machine, Topology, is_true, number};
 use crate::unreadable;

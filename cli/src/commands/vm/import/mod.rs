@@ -82,6 +82,7 @@ async fn prepare(
         let detail = "the cluster has an older version, which ignores --ahead, --bus and rbd:";
         return Err(Failure::new(Exit::Other, source.display().to_string(), detail).help("upgrade it first"));
     }
+    saved.refuse_file_of_neighbour(&plan)?;
     Ok(Prepared { saved, request, plan })
 }
 
