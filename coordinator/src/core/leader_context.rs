@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use pvc_model::change::{Collection, Object};
 use pvc_model::node::{NodeRole, Reachability};
+use pvc_model::written::listed;
 use pvc_model::{Changes, Command, Context, Name, Node, Rejection, Timestamp, World, decide};
 
 use super::ceph::{CephControl, NoCeph};
@@ -135,6 +136,16 @@ pub trait LeaderContext: Clone + Send + Sync + 'static {
             loads: if is_coordinator { self.heartbeats().loads() } else { Vec::new() },
             no_node_is_late: is_coordinator && !self.heartbeats().awaits_any(world.nodes.keys()),
         })
+    }
+}
+
+impl Coordinator {
+    /// For a refusal that holds only in [`LeaderContext::world_for_power_cut`].
+    pub(crate) fn naming_laggards(&self, mut refusal: Rejection) -> Rejection {
+        let voters = self.sight(&Coordinator::world(self)).voters;
+        let lagging = voters.iter().filter(|(_, follows)| !**follows).map(|(name, _)| name);
+        refusal.detail = format!("{}; out of step with the leader: {}", refusal.detail, listed(lagging));
+        refusal
     }
 }
 

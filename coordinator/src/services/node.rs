@@ -14,6 +14,7 @@ use super::hosts::{in_time, log_lines, relay};
 use super::node_bmc;
 use super::objects::{Reply, Shown, called};
 use super::shared::{Shared, checked_request_id, name, refuse};
+use crate::core::LeaderContext;
 use crate::core::ceph::release_monitor;
 use crate::status;
 
@@ -27,6 +28,16 @@ pub(super) fn refuse_heard(shared: &Shared, node: &Name) -> Result<(), Status> {
     Err(refuse(
         Rejection::precondition("fence-silent", format!("node/{node}"), detail).help("power it off first"),
     ))
+}
+
+/// The world does not show voters that are reachable, but don't follow the log. The fence would wait for them.
+fn refuse_lag(shared: &Shared, caller: &Caller, node: &Name, fence: &Command) -> Result<(), Status> {
+    let core = &shared.core;
+    if core.leading().is_none() || shared.check(caller, &core.world(), fence).is_err() {
+        return Ok(());
+    }
+    let checked = shared.check(caller, &LeaderContext::world_for_power_cut(core, node), fence);
+    checked.map(drop).map_err(|refusal| refuse(core.naming_laggards(refusal)))
 }
 
 impl Shown for Node {
@@ -80,12 +91,19 @@ impl NodeService for Nodes {
     }
 
     async fn fence_node(&self, request: Request<v1::FenceNodeRequest>) -> Reply<v1::Node> {
+        let caller = Caller::of(&request)?;
         let command = |asked: v1::FenceNodeRequest| {
             let name = name("node", "name", &asked.name)?;
             if asked.confirmed_off {
                 refuse_heard(&self.0, &name)?;
             }
-            Ok(Command::FenceNode { name, confirmed_off: asked.confirmed_off, force: asked.force })
+            let fence = Command::FenceNode {
+                name: name.clone(),
+                confirmed_off: asked.confirmed_off,
+                force: asked.force,
+            };
+            refuse_lag(&self.0, &caller, &name, &fence)?;
+            Ok(fence)
         };
         self.0.change::<Node, _>(request, command).await
     }

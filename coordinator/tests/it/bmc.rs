@@ -348,6 +348,19 @@ async fn another_leader_powers_the_leaders_host_off() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_forced_fence_is_refused_while_a_voter_is_out_of_step() {
+    let (api, rack) = upgraded().await;
+    set(&api, "hv2", "b2").await;
+    let _store = api.cluster.cut(world(&api).await.nodes[&name("hv3")].status.member_id);
+    sleep(Duration::from_secs(10)).await;
+    let request = v1::FenceNodeRequest { name: "hv2".into(), force: true, ..Default::default() };
+    let refusal = nodes(&api).await.fence_node(admin(request)).await.expect_err("no quorum would be left");
+    assert!(refusal.message().contains("out of step with the leader: hv3"), "{refusal}");
+    assert!(world(&api).await.nodes[&name("hv2")].status.fence.is_none());
+    assert_eq!(rack.orders(), [] as [String; 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cycle_waits_for_a_voter_that_is_out_of_step_and_names_it() {
     let (api, rack) = upgraded().await;
     set(&api, "hv2", "b2").await;

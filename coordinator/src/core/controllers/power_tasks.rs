@@ -13,7 +13,6 @@ use pvc_model::change::Collection;
 use pvc_model::command::{PowerReport, may_order_power};
 use pvc_model::fence::{BMC_CONTRADICTED, FencePhase, ProofKind, is_going_down, is_worked_on};
 use pvc_model::task::Subject;
-use pvc_model::written::listed;
 use pvc_model::{Command, Name, Rejection, Timestamp, World};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -219,12 +218,7 @@ impl Stage {
     /// Why voters that don't follow the log hold the order back.
     fn refusal_by_lag(&self) -> Option<Rejection> {
         let refusal = self.may_order(&self.leader.world_for_power_cut(&self.node)).err()?;
-        let voters = self.leader.sight(&self.leader.world()).voters;
-        let lagging = voters.iter().filter(|(_, follows)| !**follows).map(|(name, _)| name);
-        Some(self.failure(
-            refusal.rule,
-            format!("{}; out of step with the leader: {}", refusal.detail, listed(lagging)),
-        ))
+        Some(self.failure(refusal.rule, self.leader.naming_laggards(refusal).detail))
     }
 
     /// A server boots for longer than the fence delay. If its fence did not read "off" now, it would cut the power a second time.
