@@ -230,7 +230,7 @@ pub async fn work(
             status.roll_back = Some(Box::new(RollBack { phase: RollBackPhase::Done, ..asked.clone() }))
         }),
         Step::Delete => {
-            return Some(match delete(&pools, &**pool, &volume).await {
+            return Some(match delete(&pools, &**pool, &volume, &view).await {
                 Ok(()) => VolumeReport { name: volume.meta.name.clone(), uid, status, deleted: true },
                 Err(error @ StorageError::Foreign { .. }) => report(
                     &volume,
@@ -414,7 +414,12 @@ async fn has_twin(pools: &Pools, pool: &dyn StorageDriver, name: &Name) -> Resul
 }
 
 /// What lies beside it of VMs that are no more goes first: as long as the volume is there, it is known.
-async fn delete(pools: &Pools, pool: &dyn StorageDriver, volume: &Volume) -> Result<(), StorageError> {
+async fn delete(
+    pools: &Pools,
+    pool: &dyn StorageDriver,
+    volume: &Volume,
+    view: &NodeView,
+) -> Result<(), StorageError> {
     for vm in &volume.status.firmware_of {
         // After a move to the twin, these files are the only copy.
         if !has_twin(pools, pool, &volume.spec.pool).await? {
@@ -425,7 +430,14 @@ async fn delete(pools: &Pools, pool: &dyn StorageDriver, volume: &Volume) -> Res
     let Some(image) =
         foreign_image(volume).filter(|_| status.adopted.as_ref().is_some_and(|it| it.keeps_image))
     else {
-        return pool.delete(uid).await;
+        pool.delete(uid).await?;
+        let source = volume.spec.clone_of.as_ref().filter(|source| source.snapshot.is_none());
+        return match source.and_then(|source| view.volume(&source.volume)) {
+            Some(origin) if origin.spec.pool == volume.spec.pool => {
+                pool.abandon_clone(uid, origin.meta.uid).await
+            }
+            _ => Ok(()),
+        };
     };
     let unwanted = status.snapshots.iter().filter(|it| it.deleting).map(VolumeSnapshot::stored_name);
     for snapshot in unwanted.chain(status.backup_bases.iter().map(|base| &base.snapshot)) {

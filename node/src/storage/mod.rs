@@ -340,7 +340,12 @@ pub trait StorageDriver: Send + Sync + 'static {
         work: &Work,
     ) -> Result<u64, StorageError>;
 
-    /// The same for an origin in another pool.
+    /// Deletes what an unfinished clone has left at its origin. Succeeds if there is nothing.
+    async fn abandon_clone(&self, _volume: Uid, _origin: Uid) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    /// The same as `clone_volume` for an origin in another pool.
     async fn clone_across(
         &self,
         from: &dyn StorageDriver,

@@ -54,6 +54,10 @@ impl RbdStorage {
         drop(std::fs::create_dir_all(&staging));
         RbdStorage { pool, access, places: places.clone(), staging, has_trash: Arc::default() }
     }
+
+    fn clone_snapshot(&self, volume: Uid, origin: Uid) -> String {
+        self.snapshot_of(origin, &format!("clone-{volume}"))
+    }
 }
 
 #[async_trait]
@@ -107,10 +111,9 @@ impl StorageDriver for RbdStorage {
         work: &Work,
     ) -> Result<u64, StorageError> {
         // Only a snapshot can be cloned. One that nobody needs any more goes with the last clone.
-        let temporary = format!("clone-{volume}");
         let from = match &origin.snapshot {
             Some(snapshot) => self.snapshot_of(origin.volume, snapshot.as_str()),
-            None => self.snapshot_of(origin.volume, &temporary),
+            None => self.clone_snapshot(volume, origin.volume),
         };
         if !self.is_published(volume).await? {
             if origin.snapshot.is_none() {
@@ -125,6 +128,14 @@ impl StorageDriver for RbdStorage {
         }
         (work.progress)(100, "");
         self.resize(volume, size_bytes).await
+    }
+
+    async fn abandon_clone(&self, volume: Uid, origin: Uid) -> Result<(), StorageError> {
+        let snapshot = self.clone_snapshot(volume, origin);
+        if self.info(&snapshot).await?.is_none() {
+            return Ok(());
+        }
+        self.remove_snapshot(&snapshot).await
     }
 
     async fn inspect(&self, image: &str) -> Result<ForeignImage, StorageError> {
