@@ -97,28 +97,11 @@ fn lacks_caps(error: CephError, user: &str, action: &str) -> Status {
 /// All that follows the commit happens without this request: the coordinators restart their monitors with the new key, and the
 /// leader's controller installs the admin key and revokes the earlier user.
 pub(super) async fn rotate(storage: &Storage, caller: &Caller, request_id: &str) -> Reply<v1::Storage> {
-    let world = storage.0.core.world();
-    let ceph = storage.own_ceph(&world)?;
-    let old = world.ceph().expect("own_ceph has found it");
-    let opened = storage.0.vault.open(KEYS_OWNER, &old.keys.0).map_err(|error| error.to_string());
-    let old_keys = opened.and_then(|text| CephKeys::read(&text).ok_or("they are damaged".to_owned()));
-    let disks = old_keys.map_err(|detail| CephError::Sealed { detail })?.disks;
-    let (user, keys) = (next_user(&old.user, storage.0.wall_now()), CephKeys { disks, ..storage.new_keys() });
-    let command = Command::SetCephLogin {
-        old_keys: old.keys.clone(),
-        monitors: Vec::new(),
-        user: user.clone(),
-        keys: storage.seal(&keys)?,
-    };
-    storage.0.check(caller, &world, &command).map_err(refuse)?;
-    let monitors = require_all_monitors(&world, &ceph).await?;
-    for entity in ceph.entities().await? {
-        if entity.strip_prefix("mgr.").is_some_and(|host| !monitors.contains(host)) {
-            ceph.revoke(&entity).await?;
-        }
+    let world = storage.0.world(v1::Consistency::Linearizable.into()).await?;
+    // An earlier leader may have stored the keys of this request. The monitors then restart, and would fail the checks.
+    if storage.0.core.recorded(request_id, caller.asked).is_none() {
+        store_new_keys(storage, caller, &world, request_id).await?;
     }
-    ceph.add_user(&user, &keys.client).await?;
-    storage.0.submit(caller, command, request_id).await?;
 
     let world = storage.0.core.world();
     let ceph = storage.ceph(&world)?;
@@ -135,6 +118,36 @@ pub(super) async fn rotate(storage: &Storage, caller: &Caller, request_id: &str)
         )
     })?;
     Ok(Response::new(storage.look(&world).await))
+}
+
+async fn store_new_keys(
+    storage: &Storage,
+    caller: &Caller,
+    world: &World,
+    request_id: &str,
+) -> Result<(), Status> {
+    let ceph = storage.own_ceph(world)?;
+    let old = world.ceph().expect("own_ceph has found it");
+    let opened = storage.0.vault.open(KEYS_OWNER, &old.keys.0).map_err(|error| error.to_string());
+    let old_keys = opened.and_then(|text| CephKeys::read(&text).ok_or("they are damaged".to_owned()));
+    let disks = old_keys.map_err(|detail| CephError::Sealed { detail })?.disks;
+    let (user, keys) = (next_user(&old.user, storage.0.wall_now()), CephKeys { disks, ..storage.new_keys() });
+    let command = Command::SetCephLogin {
+        old_keys: old.keys.clone(),
+        monitors: Vec::new(),
+        user: user.clone(),
+        keys: storage.seal(&keys)?,
+    };
+    storage.0.check(caller, world, &command).map_err(refuse)?;
+    let monitors = require_all_monitors(world, &ceph).await?;
+    for entity in ceph.entities().await? {
+        if entity.strip_prefix("mgr.").is_some_and(|host| !monitors.contains(host)) {
+            ceph.revoke(&entity).await?;
+        }
+    }
+    ceph.add_user(&user, &keys.client).await?;
+    storage.0.submit(caller, command, request_id).await?;
+    Ok(())
 }
 
 /// Monitors with different keys can't form a quorum, so all must get the new one together. Returns their names.
