@@ -25,7 +25,13 @@ def _with_lists(message: Any, fields: Any) -> Any:
     """A string in place of a list is its only item. protobuf would take each letter for one."""
     if not isinstance(fields, dict):
         return fields
-    return {name: _field_with_lists(message.fields_by_name.get(name), value) for name, value in fields.items()}
+    built = {name: _field_with_lists(message.fields_by_name.get(name), value) for name, value in fields.items()}
+    for name, value in fields.items():
+        # An empty list is not sent, so a flag says that the list is meant.
+        flag = f"set_{name}"
+        if value is not None and flag in message.fields_by_name and fields.get(flag) is None:
+            built[flag] = True
+    return built
 
 
 def _field_with_lists(field: Any, value: Any) -> Any:

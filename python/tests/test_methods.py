@@ -56,6 +56,13 @@ class Methods(unittest.TestCase):
                 with self.assertRaisesRegex(TypeError, "id"):
                     method(None, **given)
 
+    def test_a_list_that_is_given_is_set(self):
+        build = METHODS["update_vm"].build
+        for given in ([], ["hv1"]):
+            self.assertTrue(build(node_limit=given, set_node_limit=None).set_node_limit)
+        self.assertFalse(build(node_limit=None, set_node_limit=None).set_node_limit)
+        self.assertFalse(build(node_limit=[], set_node_limit=False).set_node_limit)
+
     def test_the_package_is_of_the_houses_version(self):
         versions = [
             re.search(r'^version = "(.+)"$', (TOP / file).read_text(), re.MULTILINE).group(1)
