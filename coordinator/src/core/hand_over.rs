@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use pvc_model::primary::PrimaryPhase;
 use pvc_model::upgrade::Sight;
-use pvc_model::{Command, Name, World};
+use pvc_model::{Command, Name, Node, World};
 use tokio::time::Instant;
 
 use super::controllers::{ACTOR, Outcome};
 use super::coordinator::Coordinator;
+use super::leader::next_leader;
 
 /// The primary's role is handed over again if nobody has taken it after this time.
 const AGAIN: Duration = Duration::from_secs(10);
@@ -27,15 +28,19 @@ impl HandOver {
         name: &Name,
         is_done: impl Fn(&Name) -> bool,
     ) -> Outcome {
-        let others =
-            sight.voters.iter().filter(|(voter, well)| *voter != name && **well).map(|(voter, _)| voter);
-        let Some(heir) = others.max_by_key(|voter| is_done(voter)).and_then(|heir| world.nodes.get(heir))
-        else {
+        let follows =
+            |node: &Node| node.meta.name != *name && sight.voters.get(&node.meta.name) == Some(&true);
+        if !world.nodes.values().any(|node| follows(node)) {
             return Outcome::Settled;
-        };
+        }
         if sight.leader.as_ref() == Some(name) {
-            tracing::info!(to = %heir.meta.name, "handing over the leadership: it is this node's turn");
-            return match coordinator.store().transfer_leadership(heir.status.member_id).await {
+            let store = coordinator.store();
+            let done = next_leader(store, world, |node| follows(node) && is_done(&node.meta.name));
+            let Some(heir) = done.or_else(|| next_leader(store, world, follows)) else {
+                return Outcome::Settled;
+            };
+            tracing::info!(to = heir, "handing over the leadership: it is this node's turn");
+            return match store.transfer_leadership(heir).await {
                 Ok(()) => Outcome::Progressed,
                 Err(error) => Outcome::Blocked(error.to_string()),
             };

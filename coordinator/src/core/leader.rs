@@ -10,7 +10,7 @@ pub fn leader_name(store: &Store, world: &World) -> Option<Name> {
     member_name(world, leader)
 }
 
-/// The member that takes over from a leader whose host is about to lose its power.
+/// The member that takes over from a leader that is about to stop.
 pub fn next_leader(store: &Store, world: &World, is_eligible: impl Fn(&Node) -> bool) -> Option<MemberId> {
     let is_healthy = |node: &Node| votes(node) && node.is_reachable() && !node.is_denied_lease();
     let status = store.status().borrow().clone();

@@ -42,10 +42,7 @@ pub(crate) async fn step_down(inner: Arc<Inner>, mut closing: watch::Receiver<bo
 /// The voter with the longest log, if this member leads, and a quorum that still answers has stored more than `own`.
 fn successor(status: &Status, own: Option<u64>) -> Option<MemberId> {
     let voters = status.members.iter().filter(|known| known.voter);
-    let ahead = voters
-        .clone()
-        .filter(|known| known.matched > own && known.silent_for.is_some_and(|time| time < TIMEOUT));
-    let is_quorum = ahead.clone().count() * 2 > voters.count();
-    let next = ahead.max_by_key(|known| known.matched)?;
-    (status.role == Role::Leader && is_quorum).then_some(next.member.id)
+    let ahead = voters.clone().filter(|known| known.matched > own && known.answers());
+    let is_quorum = ahead.count() * 2 > voters.count();
+    status.successor(|_| true).filter(|_| status.role == Role::Leader && is_quorum)
 }
