@@ -9,7 +9,7 @@ use pvc_model::volume::Volume;
 use pvc_model::{Name, Uid, Vm};
 
 use crate::hypervisor::ResolvedDisk;
-use crate::storage::pools::Pools;
+use crate::storage::pools::{Pools, pool_named};
 use crate::storage::{DiskSource, StorageDriver, StorageError};
 
 /// A guest that stopped because its pool was full is resumed when this many bytes are free.
@@ -109,11 +109,5 @@ pub async fn attach(pools: &Pools, volume: &Volume) -> Result<DiskSource, Storag
 }
 
 pub(super) fn pool_of<'a>(pools: &'a Pools, volume: &Volume) -> Result<&'a dyn StorageDriver, StorageError> {
-    pool_named(pools, &volume.spec.pool)
-}
-
-pub(super) fn pool_named<'a>(pools: &'a Pools, name: &Name) -> Result<&'a dyn StorageDriver, StorageError> {
-    let detail = || "it is not configured on this node".to_owned();
-    let missing = || StorageError::PoolUnusable { pool: name.clone(), detail: detail() };
-    pools.get(name).map(AsRef::as_ref).ok_or_else(missing)
+    pool_named(pools, &volume.spec.pool).map(AsRef::as_ref)
 }

@@ -7,13 +7,12 @@ use pvc_model::disk_move::{DiskMove, DiskMovePhase, DiskMoveReport, Location};
 use pvc_model::{Uid, Vm};
 use tokio::time::timeout;
 
-use super::attach::pool_named;
 use super::guest_work::GuestDone;
 use super::link::WorkProgress;
 use super::room::{RoomWatch, Shortage};
 use super::{Agent, Deps, Done};
 use crate::hypervisor::{DiskMirror, HypervisorError, MirrorProgress};
-use crate::storage::pools::Pools;
+use crate::storage::pools::{Pools, pool_named};
 use crate::storage::{DiskSource, StorageError};
 
 /// A cancellation waits for it.

@@ -19,6 +19,7 @@ use crate::images::{AWAITS_UPLOAD, Job, Stage, Uploads};
 use crate::storage::across::{self, NewVolume};
 use crate::storage::overlay::Backing;
 pub use crate::storage::pools::Pools;
+use crate::storage::pools::pool_named;
 use crate::storage::{ForeignImage, Origin, Proof, StatePart, StorageDriver, StorageError, Work};
 
 /// The next thing to do for a volume.
@@ -146,9 +147,9 @@ pub async fn work(
 ) -> Option<VolumeReport> {
     let uid = volume.meta.uid;
     let step = next_step(&volume, &view)?;
-    let Some(pool) = pools.get(&volume.spec.pool) else {
-        let why = format!("pool {} is not configured on this node", volume.spec.pool);
-        return Some(waiting(&volume, &why));
+    let pool = match pool_named(&pools, &volume.spec.pool) {
+        Ok(pool) => pool,
+        Err(error) => return Some(waiting(&volume, &error.to_string())),
     };
     let task = volume.status.task.clone();
     let attended = attended(task, progress, called_off);
@@ -189,9 +190,9 @@ pub async fn work(
             .await
             .map(|size| status.size_bytes = size),
         Step::CloneAcross(from, origin) => {
-            let Some(from) = pools.get(from) else {
-                let why = format!("pool {from} is not configured on this node");
-                return Some(waiting(&volume, &why));
+            let from = match pool_named(&pools, from) {
+                Ok(from) => from,
+                Err(error) => return Some(waiting(&volume, &error.to_string())),
             };
             match prepare_copy(&**from, new.driver, &volume).await {
                 Ok(()) => pool

@@ -11,6 +11,7 @@ use pvc_proto::v1::BackupDisk;
 
 use super::BackupJobs;
 use crate::hypervisor::ViewedDisk;
+use crate::storage::pools::pool_named;
 use crate::storage::stream::nbd_status::{self, Extents};
 use crate::storage::stream::{Allocation, Device, Source};
 use crate::storage::{Origin, StorageDriver, StorageError};
@@ -45,8 +46,8 @@ impl Disk {
         disk: &BackupDisk,
         marks: &DiskOrigin,
     ) -> Result<Self, String> {
-        let pool = disk.pool.parse::<Name>().ok().and_then(|pool| jobs.pools.now().get(&pool).cloned());
-        let pool = pool.ok_or_else(|| format!("pool {} is not configured on this node", disk.pool))?;
+        let pool: Name = disk.pool.parse().map_err(|_| "a bad pool")?;
+        let pool = pool_named(&jobs.pools.now(), &pool).cloned().map_err(|error| error.to_string())?;
         let volume = marks.volume_uid.parse().map_err(|_| "a volume without a uid")?;
         let snapshot = (!marks.snapshot.is_empty()).then(|| marks.snapshot.parse::<Name>());
         let (snapshot, mut marks, mut view) =

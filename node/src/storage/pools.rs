@@ -8,14 +8,21 @@ use parking_lot::{Mutex, RwLock};
 use pvc_model::pool::PoolKind;
 use pvc_model::{Name, Pool, Uid};
 
-use super::StorageDriver;
 use super::directory::DirectoryStorage;
 use super::rbd::RbdStorage;
 use super::thin::ThinStorage;
+use super::{StorageDriver, StorageError};
 use crate::ceph::{CephAccess, Places};
 
 /// Storage pools of this node, by name.
 pub type Pools = BTreeMap<Name, Arc<dyn StorageDriver>>;
+
+pub fn pool_named<'a>(pools: &'a Pools, name: &Name) -> Result<&'a Arc<dyn StorageDriver>, StorageError> {
+    pools.get(name).ok_or_else(|| StorageError::PoolUnusable {
+        pool: name.clone(),
+        detail: "it is not configured on this node".to_owned(),
+    })
+}
 
 /// Where this host keeps files for its pools.
 #[derive(Clone)]

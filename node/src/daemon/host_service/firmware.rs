@@ -8,8 +8,8 @@ use tonic::Status;
 
 use super::transfers::unreadable;
 use super::uid;
-use crate::storage::pools::Pools;
-use crate::storage::{StatePart, StorageDriver, StorageError};
+use crate::storage::pools::{Pools, pool_named};
+use crate::storage::{StatePart, StorageDriver};
 
 fn name(field: &str, text: &str) -> Result<Name, Status> {
     FieldPath::new("firmware").field(field).name(text).map_err(|rejection| status::rejected(&rejection))
@@ -20,12 +20,7 @@ fn parse<'p>(
     request: &HostFirmwareRequest,
 ) -> Result<(&'p dyn StorageDriver, Uid, StatePart), Status> {
     let pool = name("pool", &request.pool)?;
-    let Some(driver) = pools.get(&pool) else {
-        return Err(unreadable(StorageError::PoolUnusable {
-            pool,
-            detail: "it is not configured on this node".to_owned(),
-        }));
-    };
+    let driver = pool_named(pools, &pool).map_err(unreadable)?;
     let part = StatePart::ALL.into_iter().find(|part| part.kind() == request.kind);
     Ok((
         &**driver,

@@ -20,6 +20,7 @@ use tonic::{Code, Response, Status, Streaming};
 
 use super::{HostCalls, uid};
 use crate::images::{AWAITS_TURN, Refusal, awaits_upload};
+use crate::storage::pools::pool_named;
 use crate::storage::stream::Source;
 use crate::storage::{Origin, StorageDriver, StorageError};
 
@@ -32,12 +33,7 @@ impl HostCalls {
     }
 
     fn driver(&self, pool: Name) -> Result<Arc<dyn StorageDriver>, Status> {
-        self.0.pools.now().get(&pool).cloned().ok_or_else(|| {
-            unreadable(StorageError::PoolUnusable {
-                pool,
-                detail: "it is not configured on this node".to_owned(),
-            })
-        })
+        pool_named(&self.0.pools.now(), &pool).cloned().map_err(unreadable)
     }
 
     pub(super) async fn inspected_image(
