@@ -81,6 +81,30 @@ async fn pvc_clears_only_its_own_noout() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rotation_that_is_committed_is_not_checked_again() {
+    let fake = FakeCeph::default();
+    fake.set_answer("status", json!({"health": {"status": "HEALTH_OK"}, "quorum_names": ["hv1"]}));
+    let api = with_own_ceph(&fake).await;
+    api.hosts.down.write().extend(NODES.map(name));
+    let (_, leader) = api.cluster.leader().await;
+    let stored = Command::SetCephLogin {
+        old_keys: Sealed(vec![1]),
+        monitors: Vec::new(),
+        user: "pvc-1".into(),
+        keys: Sealed(vec![2]),
+    };
+    leader.submit(stored, "admin/root", Some("first".to_owned())).await.expect("stored");
+    let storage = Storage(api.leading().await);
+    let restart = async {
+        sleep(Duration::from_secs(5)).await;
+        fake.set_answer("status", json!({"health": {"status": "HEALTH_OK"}, "quorum_names": NODES}));
+    };
+    let request = admin(v1::RotateCephKeysRequest { request_id: "first".to_owned() });
+    let (answer, ()) = tokio::join!(storage.rotate_ceph_keys(request), restart);
+    answer.expect("it waits for the monitors");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pool_that_ceph_has_already_changes_only_as_requested() {
     let fake = FakeCeph::default();
     let api = with_own_ceph(&fake).await;
