@@ -38,7 +38,9 @@ pub(super) fn send(
         // The guest is blocked, so a cancellation would hang too.
         (Some(_), _) if vm.release && vm.waits.is_some() => verdict.action = Action::PowerOff,
         // A user has stopped the VM, because its migration hangs.
-        (Some(_), _) if migration.cancel && vm.desired != Power::On => verdict.action = Action::PowerOff,
+        (Some(_), _) if migration.cancel && vm.desired != Power::On && vm.off_grace_seconds == 0 => {
+            verdict.action = Action::PowerOff
+        }
         (Some(_), Some(Sending::UnderWay)) if migration.cancel => verdict.action = Action::CancelMigration,
         (_, Some(Sending::UnderWay)) => {}
         (None, _) => verdict.word = word(MigrationEvent::Absent, ""),

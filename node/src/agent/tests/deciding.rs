@@ -338,6 +338,9 @@ async fn a_migration_that_does_not_end_is_a_fault_and_a_stop_ends_its_source() {
     vm.migration.as_mut().expect("it is on its way").cancel = true;
     assert_eq!(decided_by("hv1", &vm, Some(&source), &mut memory).action, Action::CancelMigration);
     vm.desired = pvc_model::vm::Power::Off;
+    vm.off_grace_seconds = 60;
+    assert_eq!(decided_by("hv1", &vm, Some(&source), &mut memory).action, Action::CancelMigration);
+    vm.off_grace_seconds = 0;
     assert_eq!(decided_by("hv1", &vm, Some(&source), &mut memory).action, Action::PowerOff);
 }
 
