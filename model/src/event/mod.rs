@@ -82,7 +82,9 @@ pub fn happened(before: &World, after: &World, changes: &Changes) -> Vec<ObjectE
             Some(object_events(new.meta.uid, "cluster".to_owned(), events))
         }
         Object::Node(new) => Some(told(before, new, node::events)),
-        Object::Volume(new) => Some(told(before, new, volume::events)),
+        Object::Volume(new) => {
+            Some(object_events(new.meta.uid, new.subject(), volume::events(before, after, new)))
+        }
         Object::Network(new) => Some(told(before, new, network::events)),
         Object::Rule(new) => Some(told(before, new, rule::events)),
         Object::Profile(new) => Some(told(before, new, profile::events)),
@@ -137,7 +139,7 @@ fn gone(before: &World, after: &World, key: &ObjectKey) -> Option<ObjectEvents> 
         return None;
     }
     let uid = before.meta(key)?.uid;
-    let lives = after.vm_by_uid(uid).is_some();
+    let lives = after.vm_by_uid(uid).is_some() || after.volumes_with_uid(uid).next().is_some();
     let subject = format!("{}/{}", key.collection.noun(), key.name);
     (!lives).then(|| ObjectEvents { uid, subject, gone: true, said: vec![said("settings", "removed")] })
 }

@@ -155,6 +155,45 @@ fn a_volume_is_told_of_until_it_is_gone() {
     );
 }
 
+#[test]
+fn a_renamed_volume_or_snapshot_is_neither_removed_nor_created() {
+    let mut cluster = Cluster::newest(&["hv1"]);
+    cluster.ok(Command::CreateVolume { name: name("v"), spec: VolumeSpec::new(name("shared"), 1 << 20) });
+    cluster.work_volumes();
+    let uid = cluster.world.volumes[&name("v")].meta.uid;
+    cluster.ok(Command::CreateVolumeSnapshot {
+        volume: name("v"),
+        snapshot: name("s"),
+        description: String::new(),
+    });
+    cluster.work_volumes();
+    cluster.ok(Command::RenameVolumeSnapshot { volume: name("v"), snapshot: name("s"), new_name: name("t") });
+    cluster.ok(Command::RenameVolume { name: name("v"), new_name: name("w"), expected_revision: 0 });
+    cluster.ok(Command::RollBackVolume { volume: name("w"), snapshot: name("t") });
+    cluster.work_volumes();
+    assert_eq!(
+        cluster.events_of(uid),
+        [
+            "settings: created in pool shared with 1 MiB",
+            "snapshots: snapshot s was requested",
+            "snapshots: snapshot s was renamed to t",
+            "settings: renamed from v",
+            "snapshots: it has the content of snapshot t again"
+        ]
+    );
+}
+
+#[test]
+fn a_moved_volume_is_not_created_again() {
+    let mut cluster = Cluster::newest(&["hv1"]);
+    cluster.ok(Command::CreateVolume { name: name("v"), spec: VolumeSpec::new(name("shared"), 1 << 20) });
+    cluster.work_volumes();
+    cluster.ok(Command::MoveVolume { name: name("v"), pool: name("fast"), expected_revision: 0 });
+    cluster.work_volumes();
+    let events = cluster.events_of(cluster.world.volumes[&name("v")].meta.uid);
+    assert_eq!(events.last().unwrap(), "settings: moved from pool shared to pool fast");
+}
+
 /// An event about a changed field contains the old and the new value.
 #[test]
 fn each_change_has_both_values() {

@@ -1,11 +1,38 @@
 //! Events of volumes.
 
 use super::{Said, because, said};
-use crate::name::Name;
-use crate::volume::{Volume, VolumePhase};
+use crate::task::TaskState;
+use crate::volume::{RollBackPhase, Volume, VolumePhase};
+use crate::world::World;
 use crate::written::show_bytes;
 
-pub(super) fn events(old: Option<&Volume>, new: &Volume) -> Vec<Said> {
+pub(super) fn events(before: &World, after: &World, new: &Volume) -> Vec<Said> {
+    let namesake = before.volumes.get(&new.meta.name);
+    let old = before.volumes_with_uid(new.meta.uid).next();
+    match (namesake, old) {
+        (Some(namesake), _) if namesake.meta.uid == new.meta.uid => changes(after, Some(namesake), new),
+        // The uid belongs to the data, so a volume and its copy exchange theirs.
+        (Some(_), Some(_)) if new.status.phase == VolumePhase::Deleting => {
+            vec![said("settings", "it is being removed")]
+        }
+        (Some(namesake), Some(_)) if place(namesake) != place(new) => {
+            vec![said("settings", format!("moved from {} to {}", place(namesake), place(new)))]
+        }
+        (_, Some(old)) => {
+            let mut events = vec![said("settings", format!("renamed from {}", old.meta.name))];
+            events.extend(changes(after, Some(old), new));
+            events
+        }
+        (_, None) => changes(after, None, new),
+    }
+}
+
+fn place(volume: &Volume) -> String {
+    let node = volume.spec.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
+    format!("pool {}{node}", volume.spec.pool)
+}
+
+fn changes(after: &World, old: Option<&Volume>, new: &Volume) -> Vec<Said> {
     if let Some(adopted) =
         new.status.adopted.as_ref().filter(|_| old.is_none_or(|old| old.spec.size_bytes == 0))
     {
@@ -43,16 +70,7 @@ pub(super) fn events(old: Option<&Volume>, new: &Volume) -> Vec<Said> {
     if old.spec.protected != new.spec.protected {
         events.push(said("settings", if new.spec.protected { "protected" } else { "no longer protected" }));
     }
-    let has = |volume: &Volume, name: &Name| volume.status.snapshots.iter().any(|one| one.name == *name);
-    for one in new.status.snapshots.iter().filter(|one| !has(old, &one.name)) {
-        events.push(said("snapshots", format!("snapshot {} was requested", one.name)));
-    }
-    for one in old.status.snapshots.iter().filter(|one| !has(new, &one.name)) {
-        events.push(said("snapshots", format!("snapshot {} was deleted", one.name)));
-    }
-    if let (Some(done), None) = (&old.status.roll_back, &new.status.roll_back) {
-        events.push(said("snapshots", format!("it has the content of snapshot {} again", done.snapshot)));
-    }
+    events.extend(snapshots(after, old, new));
     if old.status.phase != new.status.phase {
         match new.status.phase {
             VolumePhase::Failed => {
@@ -66,6 +84,35 @@ pub(super) fn events(old: Option<&Volume>, new: &Volume) -> Vec<Said> {
         }
     }
     events
+}
+
+fn snapshots(after: &World, old: &Volume, new: &Volume) -> Vec<Said> {
+    let mut texts = Vec::new();
+    for one in &new.status.snapshots {
+        match old.status.snapshots.iter().find(|was| was.stored_name() == one.stored_name()) {
+            None => texts.push(format!("snapshot {} was requested", one.name)),
+            Some(was) if was.name != one.name => {
+                texts.push(format!("snapshot {} was renamed to {}", was.name, one.name));
+            }
+            Some(_) => {}
+        }
+    }
+    for was in &old.status.snapshots {
+        if new.status.snapshots.iter().all(|one| one.stored_name() != was.stored_name()) {
+            texts.push(format!("snapshot {} was deleted", was.name));
+        }
+    }
+    if let (Some(ended), None) = (&old.status.roll_back, &new.status.roll_back) {
+        let snapshot = &ended.snapshot;
+        // A request that has written nothing is dropped too.
+        let task = old.status.task.as_ref().and_then(|task| after.tasks.get(task));
+        if let Some(task) = task.filter(|task| task.state == TaskState::Failed) {
+            texts.push(format!("the rollback to snapshot {snapshot} failed{}", because(&task.message)));
+        } else if ended.phase == RollBackPhase::Asked {
+            texts.push(format!("it has the content of snapshot {snapshot} again"));
+        }
+    }
+    texts.into_iter().map(|text| said("snapshots", text)).collect()
 }
 
 /// The rest of a URL may be a secret.

@@ -78,7 +78,9 @@ fn rename(
     if snapshot == new_name {
         return Ok(Changes::new("").replying(reply));
     }
-    let mut draft = Draft::new(world, format!("rename snapshot {snapshot} to {new_name}"), context);
+    let summary =
+        format!("rename snapshot {}/{}@{snapshot} to {new_name}", reply.collection.noun(), reply.name);
+    let mut draft = Draft::new(world, summary, context);
     for old in volumes {
         require_idle(world, old, None)?;
         refuse_temporary(world, old, snapshot)?;

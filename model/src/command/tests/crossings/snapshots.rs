@@ -127,6 +127,8 @@ fn a_rollback_that_has_no_room_to_begin_leaves_the_vm_able_to_start() {
     });
     assert_eq!(settle(&mut c, &task), (Failed, "pool shared is full".to_owned()));
     assert_eq!(c.world.volumes[&name("root")].status.snapshots.len(), 1);
+    let events = c.events_of(c.world.volumes[&name("root")].meta.uid);
+    assert_eq!(events.last().unwrap(), "snapshots: the rollback to snapshot s failed: pool shared is full");
     c.ok(StartVm { name: name("a"), node: None });
 }
 
