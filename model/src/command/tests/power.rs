@@ -22,6 +22,24 @@ fn phase(cluster: &Cluster, vm: &str) -> VmPhase {
 }
 
 #[test]
+fn a_shutdown_and_a_restart_say_that_the_guest_was_powered_off() {
+    let forced = "the guest did not shut down within 180 s, so it was powered off";
+    let restart = RestartVm { name: name("a"), grace_seconds: 0 };
+    for (command, end) in [(shutdown("a"), Stopped), (restart, Running)] {
+        for (millis, message) in [(179_000, ""), (180_100, forced)] {
+            let mut cluster = cluster();
+            cluster.running("a", "hv1");
+            cluster.ok(command.clone());
+            let task = cluster.vm("a").task.unwrap();
+            cluster.now += millis;
+            cluster.sees("a", end);
+            assert_eq!(cluster.world.tasks[&task].state, Succeeded);
+            assert_eq!(cluster.world.tasks[&task].message, message);
+        }
+    }
+}
+
+#[test]
 fn start_to_off_and_back() {
     let mut c = cluster();
     c.create("a");

@@ -10,6 +10,7 @@ use crate::command::storage::worker::give_worker;
 use crate::name::Name;
 use crate::phase::{VmPhase, vm_phase};
 use crate::task::{Task, TaskKind, TaskState};
+use crate::time::Timestamp;
 use crate::vm::{MigrationMethod, MigrationPhase, ObservedPhase, Power, Vm, Waiting};
 use crate::volume::VolumePhase;
 use crate::{plan, storage};
@@ -143,7 +144,10 @@ fn resume(draft: &mut Draft<'_>, task: &Task, why: &str) {
 fn restart(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     let name = &task.meta.name;
     match boot(draft, vm) {
-        Boot::Running => draft.end_task(name, TaskState::Succeeded, ""),
+        Boot::Running => {
+            let off = if task.stage == 0 { draft.context.now } else { task.stage_since };
+            draft.end_task(name, TaskState::Succeeded, forced_power_off(task, vm, off));
+        }
         Boot::Failed(reason) => draft.end_task(name, TaskState::Failed, reason),
         Boot::Waiting(why) => {
             let old_guest_on = vm.current_observation().is_some_and(|o| {
@@ -155,10 +159,20 @@ fn restart(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     }
 }
 
+/// Empty if the guest, which has ended at `off`, did so within its grace period.
+fn forced_power_off(task: &Task, vm: &Vm, off: Timestamp) -> String {
+    let grace = u64::from(vm.off_grace_seconds);
+    if grace == 0 || off < task.started.plus_seconds(grace) {
+        return String::new();
+    }
+    format!("the guest did not shut down within {grace} s, so it was powered off")
+}
+
 fn go_off(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     let name = &task.meta.name;
     if vm.is_proven_off() {
-        return draft.end_task(name, TaskState::Succeeded, "");
+        let message = forced_power_off(task, vm, draft.context.now);
+        return draft.end_task(name, TaskState::Succeeded, message);
     }
     if task.cancel_requested {
         let mut vm = vm.clone();
