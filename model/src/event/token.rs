@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::fields::{differences, listed, on, word};
 use super::{Said, said};
-use crate::notifier::Notifier;
+use crate::notifier::{Notifier, NotifierSpec};
 use crate::provider::{Provider, ProviderSpec};
 use crate::role::Role;
 use crate::token::{Token, TokenKind};
@@ -55,13 +55,25 @@ pub(super) fn user_events(old: Option<&User>, new: &User) -> Vec<Said> {
 }
 
 pub(super) fn notifier_events(old: Option<&Notifier>, Notifier { spec, .. }: &Notifier) -> Vec<Said> {
-    let created = || {
-        said(
-            "access",
-            format!("created: {} to {} {}", word(&spec.kind), spec.server, spec.to.join(", ")).trim_end(),
-        )
+    let Some(old) = old else {
+        let text = format!("created: {} to {} {}", word(&spec.kind), spec.server, spec.to.join(", "));
+        return vec![said("access", text.trim_end())];
     };
-    old.is_none().then(created).into_iter().collect()
+    let fields = |spec: &NotifierSpec| {
+        let NotifierSpec { kind, severity, server, to, from, user, no_tls, ca_pem, proxy } = spec;
+        [
+            ("kind", word(kind)),
+            ("severity", word(severity)),
+            ("server", server.clone()),
+            ("recipients", listed(to)),
+            ("sender", format!("{from:?}")),
+            ("user", format!("{user:?}")),
+            ("TLS", on(!no_tls).to_owned()),
+            ("bytes of the CA", ca_pem.len().to_string()),
+            ("proxy", format!("{proxy:?}")),
+        ]
+    };
+    differences(fields(&old.spec), fields(spec)).into_iter().map(|text| said("access", text)).collect()
 }
 
 pub(super) fn provider_events(old: Option<&Provider>, new: &Provider) -> Vec<Said> {

@@ -82,6 +82,18 @@ fn message(c: &mut Cluster) -> Vec<String> {
 }
 
 #[test]
+fn the_change_of_a_notifier_is_an_event_with_both_values() {
+    let mut cluster = cluster();
+    let old = cluster.world.notifiers[&name("ops")].clone();
+    let spec = NotifierSpec { severity: Severity::Critical, ..old.spec.clone() };
+    cluster.events_of(old.meta.uid);
+    let update =
+        NotifierCommand::Update { spec, secrets: Sealed::default(), old_secrets: old.secrets.clone() };
+    notify(&mut cluster, update);
+    assert_eq!(cluster.events_of(old.meta.uid), ["access: severity warning to critical"]);
+}
+
+#[test]
 fn why_names_the_failure_or_the_move_that_placed_a_vm() {
     let placement = |c: &Cluster| {
         let findings = crate::why::of_vm(&c.world, &c.vm("a"));
