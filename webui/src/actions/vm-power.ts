@@ -1,6 +1,9 @@
 // Actions for one VM or many: power, placement, tags and removal.
+import { callAll } from '../api/call';
+import type { Volume } from '../api/schema';
 import { isOff, isRunning } from '../model/states';
 import { vms } from '../state/store';
+import { bytes, nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
 import { targetChoices } from './choices';
@@ -8,6 +11,18 @@ import { advanced, check, enumeration, list, required, text, time } from './fiel
 import { commandForEach, forSelection, selectionText } from './selection';
 
 export const migrationMethod = enumeration('MIGRATION_METHOD', 'live shutdown');
+
+/** The volumes are fetched, because the watch does not tell when one gets another VM. */
+async function removalPlan(names: string[], deletesAll = false, signal?: AbortSignal): Promise<string[]> {
+  const { volumes = [] } = await callAll('ListVolumes', {}, signal);
+  const owners = new Set(names);
+  const used = volumes.filter(({ usedBy = '' }) => owners.has(usedBy));
+  const goes = (volume: Volume) => volume.goesWithVm || (deletesAll && !volume.spec?.image);
+  const shown = (volume: Volume) => `${nameOf(volume)} (${bytes(volume.spec?.sizeBytes)})`;
+  const deleted = used.filter(goes).map((volume) => `Deleted: ${shown(volume)}`);
+  const kept = used.filter((volume) => !goes(volume)).map((volume) => `Kept: ${shown(volume)}`);
+  return [...(deleted.length ? deleted : ['No volume is deleted.']), ...kept];
+}
 
 export function vmPowerActions(names: string[]) {
   const many = names.length > 1;
@@ -76,9 +91,10 @@ export function vmPowerActions(names: string[]) {
       ...removal,
     }),
     remove: action('Remove with volumes', 'DeleteVm', { deleteVolumes: true }, pvc`vm remove ${names}`, {
-      ...about('Remove', 'The volumes that were created with a VM are deleted with it, with all their data.'),
+      ...about('Remove', 'The volumes that were created for a VM, also later, are deleted with all their data.'),
       ...removal,
-      fields: [check('deleteAttachedVolumes', 'Also delete volumes that were attached later', '--attached-volumes')],
+      fields: [check('deleteAttachedVolumes', 'Also delete the other volumes', '--attached-volumes')],
+      plan: ({ deleteAttachedVolumes }, { signal }) => removalPlan(names, deleteAttachedVolumes, signal),
     }),
   };
 }
