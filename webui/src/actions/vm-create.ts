@@ -34,6 +34,7 @@ import {
   inherited,
   PROPOSALS,
   profileFields,
+  refuseExisting,
   withDevices,
 } from './vm-lists';
 import { migrationMethod } from './vm-power';
@@ -138,6 +139,7 @@ export function createVm(from: { image?: string; cd?: string; profile?: string }
         const spec = withDevices(request.spec, request.name ?? '', values);
         const whole = { ...request, profiles: chosenProfiles(values), spec, applyDefaults: true };
         if (created?.request !== JSON.stringify(whole)) {
+          refuseExisting(spec.disks, 'Give the VM another name, or rename the volume.');
           created = { request: JSON.stringify(whole), vm: await call('CreateVm', whole, signal) };
         }
         if (values[KEYS]?.trim()) globalThis.localStorage?.setItem(keysItem(), values[KEYS]);

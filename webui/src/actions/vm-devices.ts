@@ -22,6 +22,7 @@ import {
   text,
   wholeNumber,
 } from './field';
+import { refuseExisting } from './vm-lists';
 
 export const buses = enumeration('DISK_BUS', 'virtio scsi sata');
 const bus = buses('_bus', 'Bus', NO_FLAG);
@@ -87,7 +88,11 @@ export const deviceActions = (name: string) => ({
       integer('_iops', 'IOPS limit', NO_FLAG, advanced),
       size('_rate', 'Throughput limit', NO_FLAG, { ...advanced, hint: 'In bytes per second, such as 100M.' }),
     ],
-    run: (_, { values, signal }) => call('UpdateVm', { name, addDisks: [diskOf(values)] }, signal),
+    async run(_, { values, signal }) {
+      const addDisks = [diskOf(values)];
+      refuseExisting(addDisks, 'Choose another name, or leave the size empty to attach that volume.');
+      return call('UpdateVm', { name, addDisks }, signal);
+    },
   }),
   insertCd: action('Insert CD', 'UpdateVm', { name }, pvc`vm cd insert ${name}`, {
     fields: [text('_image', 'Image', ARGUMENT, { ...required, choices: imageChoices(true) })],

@@ -1,7 +1,7 @@
 // The profiles, disks and NICs in the form for a new VM. Filling one field shows the field for the next.
 
 import type { Disk, VmSpec } from '../api/schema';
-import { networks, profiles } from '../state/store';
+import { networks, profiles, volumes } from '../state/store';
 import { nameOf } from '../text/format';
 import { parseSize } from '../text/units';
 import type { Values } from './action';
@@ -85,6 +85,12 @@ const chosenDisks = (vm: string, values: Values) =>
     size: values[`_size${place}`]?.trim(),
     pool: values[`_pool${place}`],
   })).filter((disk) => disk.image || disk.size);
+
+/** The cluster would give such a disk the existing volume, with its data. */
+export function refuseExisting(disks: Disk[] = [], advice: string) {
+  const taken = disks.find(({ volume, createBytes }) => createBytes && volumes.get(volume));
+  if (taken) throw new Error(`The volume ${taken.volume} exists already, so the disk would not be blank. ${advice}`);
+}
 
 export function withDevices(spec: VmSpec | undefined, vm: string, values: Values): VmSpec {
   const disks = chosenDisks(vm, values).map(

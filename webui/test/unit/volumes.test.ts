@@ -1,7 +1,11 @@
 // Which volumes a form deletes, and which it takes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { perform } from '../../src/actions/perform';
+import { createVm } from '../../src/actions/vm-create';
+import { deviceActions } from '../../src/actions/vm-devices';
 import { vmPowerActions } from '../../src/actions/vm-power';
+import { volumes } from '../../src/state/store';
 
 test('the removal of a VM lists the volumes that go and those that stay', async (context) => {
   const volume = (name: string, usedBy: string, goesWithVm: boolean, image = false) => ({
@@ -24,4 +28,22 @@ test('the removal of a VM lists the volumes that go and those that stay', async 
     'Deleted: data (1 KiB)',
     'Kept: iso (1 KiB)',
   ]);
+});
+
+test('a blank disk never gets a volume that exists', async (context) => {
+  const fetch = context.mock.method(globalThis, 'fetch', async () => new Response('{}'));
+  const kept = { meta: { name: 'old-root' } };
+  volumes.apply(kept, false);
+  volumes.publish();
+  context.after(() => {
+    volumes.apply(kept, true);
+    volumes.publish();
+  });
+  const { addDisk } = deviceActions('web1');
+  const progress = () => undefined;
+  await assert.rejects(perform(createVm(), { values: { name: 'old', _size1: '1G' }, progress }), /exists already/);
+  await assert.rejects(perform(addDisk, { values: { _volume: 'old-root', _size: '1G' }, progress }), /exists already/);
+  assert.equal(fetch.mock.callCount(), 0);
+  await perform(addDisk, { values: { _volume: 'old-root' }, progress });
+  assert.equal(fetch.mock.callCount(), 1);
 });

@@ -5,6 +5,7 @@ use pvc_proto::v1::{Disk, DiskChange, ListTasksRequest, Task, UpdateVmRequest, V
 use super::edit::{send, when};
 use super::get;
 use crate::args::vm_disk::{CdCommand, DiskCommand};
+use crate::commands::storage::volume;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::{follow, show, spec};
@@ -78,6 +79,7 @@ async fn change(cx: &mut Context<'_>, request: UpdateVmRequest, sentence: String
         let detail = "the leader has an older version, and has not changed its disks";
         return Err(Failure::new(Exit::Other, format!("vm/{name}"), detail).help("finish the upgrade first"));
     }
+    note_existing(cx, &vm, &request.add_disks).await;
     for disk in &request.add_disks {
         let Some(task) = hot_plug(cx, name, &vm, disk).await? else { continue };
         // Others' volumes may take hours.
@@ -90,6 +92,23 @@ async fn change(cx: &mut Context<'_>, request: UpdateVmRequest, sentence: String
         follow::succeeded(cx, task).await?;
     }
     cx.done(&vm, name, sentence + &when(name, &vm))
+}
+
+/// A disk with a size is blank only if no volume had its name. `vm` is the answer to the change that has added `disks`.
+pub(super) async fn note_existing(cx: &mut Context<'_>, vm: &Vm, disks: &[Disk]) {
+    if !cx.is_for_people() || cx.global.quiet {
+        return;
+    }
+    let changed = vm.meta.as_ref().and_then(|meta| meta.update_time);
+    for disk in disks.iter().filter(|disk| disk.create_bytes > 0 && disk.image.is_empty()) {
+        let found = volume::get(cx, &disk.volume).await.ok().and_then(|found| found.meta);
+        if found.is_some_and(|meta| meta.create_time != changed) {
+            let name = &disk.volume;
+            cx.io.note(format!(
+                "note: volume/{name} exists already, so the disk is not blank: it has that data"
+            ));
+        }
+    }
 }
 
 /// A running VM gets a volume that is not ready by a task, which the change of `vm` has started.

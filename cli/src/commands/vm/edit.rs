@@ -122,6 +122,8 @@ async fn defined(
         variables: variables.collect::<Result<_, Failure>>()?,
     });
     let vm = session.vms().create_vm(request).await?.into_inner();
+    let disks = vm.spec.as_ref().map_or(&[][..], |spec| &spec.disks);
+    super::disk::note_existing(cx, &vm, disks).await;
     let now = vm.meta.as_ref().map(|meta| meta.uid.as_str()).unwrap_or_default();
     let other = if uuid.is_empty() || uuid == now {
         String::new()

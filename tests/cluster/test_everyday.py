@@ -1,0 +1,22 @@
+"""Everyday commands whose effect is more than the user has typed."""
+
+import subprocess
+
+import pytest
+
+from rig.process import pvc
+
+pytestmark = pytest.mark.root
+
+
+def notes(line: str) -> str:
+    return subprocess.run(["pvc", *line.split()], capture_output=True, text=True, timeout=300, check=True).stderr
+
+
+def test_a_disk_with_a_size_says_that_it_takes_an_existing_volume(start_cluster) -> None:
+    start_cluster("--hosts 1")
+    create = "vm create web1 --memory 32M --disk web1-root:8M"
+    assert "exists already" not in notes(create) + notes("vm disk add web1 data:8M")
+    pvc("vm undefine web1")
+    assert "volume/web1-root exists already" in notes(create)
+    assert "volume/data exists already" in notes("vm disk add web1 data:8M")
