@@ -1,6 +1,7 @@
 """Everyday commands whose effect is more than the user has typed."""
 
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -20,3 +21,12 @@ def test_a_disk_with_a_size_says_that_it_takes_an_existing_volume(start_cluster)
     pvc("vm undefine web1")
     assert "volume/web1-root exists already" in notes(create)
     assert "volume/data exists already" in notes("vm disk add web1 data:8M")
+
+
+def test_a_login_at_one_address_learns_all_coordinators(start_cluster) -> None:
+    hosts = start_cluster()
+    Path("password").write_text("long enough to pass")
+    Path("ca.pem").write_text(hosts.local("exec hv1 cat /etc/pvc/ca.pem"))
+    pvc("user add alice --role viewer --password-file password")
+    pvc(f"-c alice login alice --password-file password --ca ca.pem --address {hosts.status()['hosts'][0]['address']}")
+    assert len(pvc("connection detail alice")["addresses"]) == 3

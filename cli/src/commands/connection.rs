@@ -94,8 +94,7 @@ async fn add(cx: &mut Context<'_>, new: Add) -> Result<(), Failure> {
 pub fn learn_coordinators(cx: &mut Context<'_>, status: &pvc_proto::v1::ClusterStatus) {
     let (Ok(session), Ok((path, mut own))) = (cx.session(), own()) else { return };
     let Some(connection) = session.name().and_then(|name| own.connections.get_mut(name)) else { return };
-    let addresses = status.members.iter().map(|member| member.address.clone());
-    let new: Vec<String> = addresses.filter(|address| !connection.coordinators.contains(address)).collect();
+    let new = other_coordinators(connection, status);
     // Under sudo, saving would take the file from its owner. It may also be read-only, or a link.
     let user = std::fs::metadata("/proc/self").map(|process| process.uid()).ok();
     let is_own = std::fs::symlink_metadata(&path)
@@ -104,6 +103,12 @@ pub fn learn_coordinators(cx: &mut Context<'_>, status: &pvc_proto::v1::ClusterS
         connection.coordinators.extend(new);
         drop(own.save(&path));
     }
+}
+
+/// The addresses that the connection lacks.
+pub fn other_coordinators(connection: &Connection, status: &pvc_proto::v1::ClusterStatus) -> Vec<String> {
+    let addresses = status.members.iter().map(|member| member.address.clone());
+    addresses.filter(|address| !connection.coordinators.contains(address)).collect()
 }
 
 /// Asks the cluster for our identity. Returns ": the cluster knows us as …".

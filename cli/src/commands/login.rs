@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use clap::Args;
 use pvc_client::{Client, Connection, Connections, Coordinators, Options, coordinator_address};
-use pvc_proto::v1::{GetSignInOptionsRequest, SignInRequest, SignOutRequest, WhoAmIRequest};
+use pvc_proto::v1::{
+    GetClusterStatusRequest, GetSignInOptionsRequest, SignInRequest, SignOutRequest, WhoAmIRequest,
+};
 
-use super::connection::{own, read_token};
+use super::connection::{other_coordinators, own, read_token};
 use super::user::PasswordSource;
 use crate::args::parse_duration;
 use crate::call::Session;
@@ -53,8 +55,13 @@ pub async fn login(cx: &mut Context<'_>, asked: Login) -> Result<(), Failure> {
             sign_in(cx, &Session::over(client), asked).await?
         }
     });
-    let who =
-        Session::to(&name, &connection, cx.global.timeout, cx.on_wait())?.call(WhoAmIRequest {}).await?;
+    let session = Session::to(&name, &connection, cx.global.timeout, cx.on_wait())?;
+    let who = session.call(WhoAmIRequest {}).await?;
+    // With one address, the connection would end with that host.
+    if let Ok(status) = session.call(GetClusterStatusRequest {}).await {
+        let others = other_coordinators(&connection, &status);
+        connection.coordinators.extend(others);
+    }
     let (path, mut own) = own()?;
     own.connections.insert(name.clone(), connection);
     own.default = Some(name.clone());
