@@ -139,7 +139,31 @@ async fn add(cx: &mut Context<'_>, add: AclAdd) -> Result<(), Failure> {
         request_id: request_id(),
     };
     let reply = cx.call(request).await?;
+    warn_if_unreachable(cx, &reply.acl, &add.rule);
     done(cx, &reply, &format!("rule {} added", add.rule))
+}
+
+fn warn_if_unreachable(cx: &mut Context<'_>, rules: &[AclRule], name: &str) {
+    if let Some(first) = catch_all_before(rules, name).filter(|_| !cx.global.quiet) {
+        cx.io.note(format!(
+            "warning: rule {name} never matches: it comes after rule {} (order {}), which matches everything. Give it a lower --order",
+            first.name,
+            first.order()
+        ));
+    }
+}
+
+/// The first rule that matches everything, if it is checked before the rule with this name.
+fn catch_all_before<'r>(rules: &'r [AclRule], name: &str) -> Option<&'r AclRule> {
+    let direction = rules.iter().find(|rule| rule.name == name)?.direction;
+    let mut checked: Vec<&AclRule> = rules.iter().filter(|rule| rule.direction == direction).collect();
+    checked.sort_by(|a, b| (a.order(), &a.name).cmp(&(b.order(), &b.name)));
+    checked.into_iter().take_while(|rule| rule.name != name).find(|rule| {
+        rule.raw.is_empty()
+            && matches!(rule.protocol(), AclProtocol::Unspecified | AclProtocol::Any)
+            && rule.sources.is_empty()
+            && rule.destinations.is_empty()
+    })
 }
 
 async fn modify(cx: &mut Context<'_>, modify: AclModify) -> Result<(), Failure> {
@@ -159,6 +183,7 @@ async fn modify(cx: &mut Context<'_>, modify: AclModify) -> Result<(), Failure> 
         request_id: request_id(),
     };
     let reply = cx.call(request).await?;
+    warn_if_unreachable(cx, &reply.acl, &modify.rule);
     done(cx, &reply, &format!("rule {} changed", modify.rule))
 }
 
@@ -228,6 +253,27 @@ fn port(network: &str, text: &str) -> Result<PortRange, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rule_behind_one_that_matches_everything_is_found() {
+        let rule = |name: &str, order: u32, direction: AclDirection, protocol: AclProtocol| AclRule {
+            name: name.to_owned(),
+            order: Some(order),
+            direction: direction.into(),
+            protocol: protocol.into(),
+            ..AclRule::default()
+        };
+        let rules = [
+            rule("late", 1010, AclDirection::In, AclProtocol::Tcp),
+            rule("closed", 1000, AclDirection::In, AclProtocol::Any),
+            rule("early", 10, AclDirection::In, AclProtocol::Tcp),
+            rule("mail", 2000, AclDirection::Out, AclProtocol::Tcp),
+        ];
+        assert_eq!(catch_all_before(&rules, "late"), Some(&rules[1]));
+        for name in ["closed", "early", "mail"] {
+            assert_eq!(catch_all_before(&rules, name), None, "{name}");
+        }
+    }
 
     #[test]
     fn a_new_action_does_not_make_a_raw_rule_match_everything() {
