@@ -53,6 +53,16 @@ fn listed(c: &Cluster) -> Vec<String> {
 }
 
 #[test]
+fn a_rollback_keeps_the_tags_by_which_plans_and_rules_choose_the_vm() {
+    let mut cluster = cluster();
+    change(&mut cluster, |spec| spec.tags = [name("nightly")].into());
+    cluster.ok(roll_back());
+    cluster.work_volumes();
+    cluster.assert_task("a", Succeeded);
+    assert!(cluster.vm("a").spec.tags.contains(&name("nightly")));
+}
+
+#[test]
 fn a_rollback_brings_back_removed_disks_and_settings() {
     let mut c = cluster();
     let then = c.vm("a").spec;

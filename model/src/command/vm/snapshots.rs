@@ -253,7 +253,8 @@ pub(in crate::command) fn step_without_start(draft: &mut Draft<'_>, task: &Task,
     }
 }
 
-/// The spec of then, with the current names of its volumes. Where the VM may run is not rolled back.
+/// The spec of then, with the current names of its volumes. Where the VM may run is not rolled back. Nor are its tags,
+/// by which backup plans and affinity rules choose it.
 fn settings(world: &World, record: &VmSnapshot, current: &VmSpec) -> VmSpec {
     let (home, node_limit) = (current.home.clone(), current.node_limit.clone());
     let mut spec = VmSpec {
@@ -261,6 +262,7 @@ fn settings(world: &World, record: &VmSnapshot, current: &VmSpec) -> VmSpec {
         node_limit,
         generation_id: current.generation_id,
         protected: current.protected,
+        tags: current.tags.clone(),
         ..record.spec.clone()
     };
     spec.disks.retain_mut(|disk| {
