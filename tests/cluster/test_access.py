@@ -79,6 +79,8 @@ def test_strict_roles(api: Api) -> None:
     assert attaches("late") == 403 and "--strict-roles" not in run("pvc status")
     assert (api.call("GET", "vms/plain/log", viewer)[0], api.call("GET", "vms/plain/log", operator)[0]) == (403, 200)
     assert not any(event["subject"].startswith("token/") for event in json.loads(api.call("GET", "events", viewer)[1])["events"])
+    pvc("token create newest --role viewer")
+    assert len(json.loads(api.call("GET", "events?limit=1", viewer)[1])["events"]) == 1
     assert_no_secret_is_audited()
 
 

@@ -32,7 +32,9 @@ impl EventService for Events {
         };
         let mut events = match subject(&world, &request.subject)? {
             Subject::All => {
-                let (mut events, revision) = self.0.core.newest_events(limit, |uid| name_of(&world, uid));
+                // Some of them may be hidden from the caller.
+                let read = if is_below_admin { limit.max(NEWEST) } else { limit };
+                let (mut events, revision) = self.0.core.newest_events(read, |uid| name_of(&world, uid));
                 let needs_admin = |kind: &str| {
                     ["notifier", "provider"].contains(&kind)
                         || world.has_strict_roles() && ["user", "token"].contains(&kind)
@@ -40,6 +42,7 @@ impl EventService for Events {
                 events.retain(|event| {
                     !is_below_admin || !needs_admin(event.subject.split('/').next().unwrap_or_default())
                 });
+                events.truncate(limit);
                 return Ok(Response::new(v1::ListEventsResponse { events, revision }));
             }
             Subject::Object(uid) => events_of(&view, uid),
