@@ -106,6 +106,8 @@ def test_accesses_and_refusals(api: Api) -> None:
     pvc("user add alice --role viewer --password-file password")
     pvc("user modify alice --role operator")
     assert "instead of viewer" in str(audit("--about alice --kind change")[0]["changes"])
+    pvc("network add 7 -d lan -n lan.test -i 10.7.0.0/24")
+    assert audit("--about network/lan --kind change")
     for name in ("alice", "planted-as-a-name"):
         wrong = {"name": name, "password": "planted-wrong"}
         assert api.call("POST", "session", body=wrong, X_Forwarded_For="10.0.0.1, 192.0.2.7")[0] == 401

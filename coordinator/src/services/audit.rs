@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use pvc_model::Node;
 use pvc_model::node::NodeRole;
+use pvc_model::{Name, Node};
 use pvc_proto::internal::v1::peer_service_client::PeerServiceClient;
 use pvc_proto::internal::v1::peer_service_server::PeerService;
 use pvc_proto::internal::v1::{
@@ -77,10 +77,18 @@ async fn read(shared: &Shared, node: &Node, request: &ListAuditRequest) -> Resul
     in_time_of(READ_TIMEOUT, &node.meta.name, peer(shared, node)?.read_audit(request.clone())).await
 }
 
-pub(super) async fn list(shared: &Shared, request: ListAuditRequest) -> Result<ListAuditResponse, Status> {
-    let query = Query::parse(&request).map_err(refuse)?;
+pub(super) async fn list(
+    shared: &Shared,
+    mut request: ListAuditRequest,
+) -> Result<ListAuditResponse, Status> {
     // With a quorum, this replica then has every acknowledged change.
     let world = shared.world(0).await.unwrap_or_else(|_| shared.core.world());
+    // Entries name a network by its number.
+    let network = request.about.trim().strip_prefix("network/").and_then(|name| name.parse::<Name>().ok());
+    if let Some(network) = network.and_then(|name| world.network(&name).ok()) {
+        request.about = format!("network/{}", network.vni);
+    }
+    let query = Query::parse(&request).map_err(refuse)?;
     let nodes: Vec<_> = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator).collect();
     let parts = join_all(nodes.iter().map(|node| read(shared, node, &request)).collect::<Vec<_>>()).await;
     let (mut entries, mut gaps, mut lacking) = (Vec::new(), Vec::new(), None::<Vec<AuditGap>>);
