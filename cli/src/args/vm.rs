@@ -172,7 +172,7 @@ pub enum VmCommand {
     /// Open a VM's serial console. Press Ctrl-] to detach
     Console {
         vm: String,
-        /// If stdin is not a terminal: how long to stay connected after the end of stdin
+        /// If stdin is not a terminal: after its end, detach when the VM has been silent for this long
         #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "2s")]
         linger: Duration,
     },
