@@ -279,6 +279,33 @@ def test_a_restored_volume_keeps_its_uid(start_cluster, pool):
     hosts.holds("data", "data")
 
 
+def test_local_disks_come_back_on_their_node(start_cluster, logs):
+    def add_pool(cluster):
+        for data in cluster.folder.glob("hosts/*/var-lib-pvc"):
+            (data / "own").mkdir()
+        pvc("storage pool add own --local-directory /var/lib/pvc/own")
+
+    def nodes():
+        return {one["meta"]["name"]: one["spec"]["node"] for one in volume("list")["volumes"]}
+
+    hosts = start_cluster("--hosts 2")
+    add_pool(hosts)
+    vault = add_repository("vault")
+    for name in ("idle", "db"):
+        pvc(f"vm create {name} --disk {name}:4M,pool=own {SMALL} --node-limit hv2")
+        pvc(f"backup create {name}")
+    pvc("backup restore db --disk db --as data")
+    assert set(nodes().values()) == {"hv2"}
+    pvc("backup create volume/data")
+    pvc("vm disk add db data")
+    pvc("vm start db")
+    pvc("backup create --cluster")
+    with another_cluster(hosts, "b", logs, "--hosts 2") as second, at(second):
+        add_pool(second)
+        pvc(f"cluster restore --from {vault} --key-file {KEY} --start")
+        assert nodes() == dict.fromkeys(("data", "db", "idle"), "hv2")
+
+
 def test_a_volume_that_has_survived_in_its_pool_is_left_alone(hosts):
     add_repository("vault")
     import_volume("data")

@@ -19,7 +19,7 @@ use tonic::Status;
 use super::catalog::time_of;
 use super::create::DESCRIPTOR;
 use super::history::{History, disk_created, is_other_volume, is_same_volume};
-use super::restore::{Options, Restorer, report};
+use super::restore::{Options, Restorer, node_of, report};
 use super::test;
 use crate::services::shared::{name, refuse};
 use crate::services::vm::document;
@@ -335,14 +335,9 @@ impl Fitting<'_> {
     /// A descriptor has no nodes, so they come from a saved state.
     async fn place(&self, spec: &mut VmSpec, notes: &mut Vec<String>) -> Result<(), Status> {
         let Ok(uid) = self.backup.subject_uid.parse() else { return Ok(()) };
-        let saved = match self.in_state() {
-            Some(vm) => Some(vm.spec.clone()),
-            None => {
-                self.restorer
-                    .history
-                    .near(self.backup, |state| Some(state.vm_by_uid(uid)?.spec.clone()))
-                    .await?
-            }
+        let saved = match self.options.state.as_deref().and_then(|state| spec_with_home(state, uid)) {
+            Some(saved) => Some(saved),
+            None => self.restorer.history.near(self.backup, |state| spec_with_home(state, uid)).await?,
         };
         let Some(saved) = saved else { return Ok(()) };
         let exists = |node: &Name| self.world.nodes.contains_key(node);
@@ -355,6 +350,14 @@ impl Fitting<'_> {
         }
         Ok(())
     }
+}
+
+/// A VM that has never run has no home, but its local disks have a node.
+fn spec_with_home(state: &World, vm: Uid) -> Option<VmSpec> {
+    let spec = &state.vm_by_uid(vm)?.spec;
+    let is_allowed = |node: &Name| spec.node_limit.is_empty() || spec.node_limit.contains(node);
+    let home = spec.home.clone().or_else(|| node_of(state, vm).filter(is_allowed));
+    Some(VmSpec { home, ..spec.clone() })
 }
 
 /// A boot order names disks by their positions, which shift when a disk of the backup is left out.

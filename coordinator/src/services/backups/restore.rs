@@ -194,7 +194,10 @@ impl Restorer<'_> {
                 let saved = options.state.as_ref().zip(uid);
                 let first_uid =
                     saved.and_then(|(state, uid)| state.volumes_with_uid(uid).next()?.status.first_uid);
-                RestoreTarget::NewVolume { image: backup.disks[index].image, uid, first_uid }
+                let known = options.state.as_deref().unwrap_or(&world);
+                let object = backup.subject_uid.parse().ok().map(|uid| known.present_uid(uid));
+                let node = options.volume_uid.or(object).and_then(|object| node_of(known, object));
+                RestoreTarget::NewVolume { image: backup.disks[index].image, uid, first_uid, node }
             };
             disks = vec![disk];
         }
@@ -218,6 +221,16 @@ impl Restorer<'_> {
         };
         Ok(Planned { plan, backup, notes })
     }
+}
+
+/// Where the local disks of this VM or volume belong. No VM can use them elsewhere.
+pub(super) fn node_of(world: &World, object: Uid) -> Option<Name> {
+    let volume = world.volumes_with_uid(object).next();
+    let user = volume.and_then(|volume| world.vms.get(world.volume_user(&volume.meta.name)?));
+    let vm = world.vm_by_uid(object).or(user);
+    let disks = vm.into_iter().flat_map(|vm| world.local_volumes(vm));
+    let node = volume.into_iter().chain(disks).find_map(|volume| volume.spec.node.clone());
+    node.or_else(|| vm?.spec.home.clone())
 }
 
 /// Whether the pool certainly has no volume with this uid. It has if it has survived its cluster, and a failed restore would
@@ -252,11 +265,24 @@ async fn is_vacant(shared: &Shared, world: &World, pool: &Name, uid: Uid) -> boo
 mod tests {
     use std::sync::Arc;
 
-    use pvc_model::{Meta, Timestamp, World};
+    use pvc_model::{Meta, Object, Timestamp, World};
     use pvc_proto::convert::wire_time;
 
-    use super::super::testing::{backup, meta, name, volume, world};
-    use super::Options;
+    use super::super::testing::{backup, meta, name, uid, vm, volume, world};
+    use super::{Options, node_of};
+
+    #[test]
+    fn a_volume_belongs_where_it_was_or_where_its_vm_is() {
+        let mut local = volume(meta("spare", 3, 10));
+        if let Object::Volume(local) = &mut local {
+            local.spec.node = Some(name("hv3"));
+        }
+        let mut db = vm(meta("db", 1, 10), &["data"]);
+        db.spec.home = Some(name("hv2"));
+        let world = world([local, volume(meta("data", 2, 10)), Object::Vm(db)]);
+        let nodes = [1, 2, 3, 4].map(|object| node_of(&world, uid(object)));
+        assert_eq!(nodes, [Some(name("hv2")), Some(name("hv2")), Some(name("hv3")), None]);
+    }
 
     #[test]
     fn a_clusters_restore_keeps_the_protection_in_a_backup_unless_the_state_is_newer() {

@@ -43,6 +43,8 @@ pub enum Target {
         uid: Option<Uid>,
         /// If it had moved: the uid in its backups.
         first_uid: Option<Uid>,
+        /// In a local pool: where it should be.
+        node: Option<Name>,
     },
     InPlace(RestoredVm),
     Disk,
@@ -94,7 +96,9 @@ pub(super) fn begin(draft: &mut Draft<'_>, plan: &RestorePlan) -> Result<Name, R
     }
     let task = match &plan.target {
         Target::NewVm(vm, uid) => new_vm(draft, plan, vm, *uid)?,
-        Target::NewVolume { image, uid, first_uid } => new_volume(draft, plan, *image, *uid, *first_uid)?,
+        Target::NewVolume { image, uid, first_uid, node } => {
+            new_volume(draft, plan, *image, *uid, *first_uid, node.as_ref())?
+        }
         Target::InPlace(vm) => over_vm(draft, plan, Some(vm))?,
         Target::Disk => over_vm(draft, plan, None)?,
     };
@@ -199,11 +203,15 @@ fn new_volume(
     image: bool,
     uid: Option<Uid>,
     first_uid: Option<Uid>,
+    node: Option<&Name>,
 ) -> Result<Name, Rejection> {
     let disk = plan.disks.first().ok_or_else(|| Rejection::not_found(format!("volume/{}", plan.name)))?;
     refuse_taken(&draft.world, &plan.name)
         .map_err(|refusal| refusal.help("--as NAME gives it another name"))?;
-    let spec = VolumeSpec { image, admin_only: plan.admin_only, ..VolumeSpec::new(disk.pool.clone(), 0) };
+    let pool = draft.world.meant_pool(&disk.pool);
+    let node = node.filter(|node| import::can_hold(&draft.world, &pool, node)).cloned();
+    let spec =
+        VolumeSpec { image, node, admin_only: plan.admin_only, ..VolumeSpec::new(disk.pool.clone(), 0) };
     let mut file = make(draft, &plan.name, disk, spec, None)?;
     // Two volumes with the same uid in their backups would make each other's expire.
     let is_free = |uid: &Uid| draft.world.volumes_with_uid(draft.world.present_uid(*uid)).next().is_none();
@@ -261,7 +269,9 @@ fn over_vm(
     let mut files = Vec::new();
     for disk in &plan.disks {
         let name: Name = format!("{RESTORING}{task}-{}", disk.index).parse().expect("a task's name is short");
-        let node = beside.clone().filter(|_| world.is_local_pool(&world.meant_pool(&disk.pool)));
+        let pool = world.meant_pool(&disk.pool);
+        let node = beside.clone().filter(|_| world.is_local_pool(&pool));
+        let node = node.or_else(|| import::local_node(&world, &vm.spec, &pool));
         let spec = VolumeSpec { node, admin_only: plan.admin_only, ..VolumeSpec::new(disk.pool.clone(), 0) };
         files.push(make(draft, &name, disk, spec, Some(vm.uid()))?);
         claim(draft, &task, &name);

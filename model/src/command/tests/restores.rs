@@ -33,7 +33,7 @@ fn new_vm(nics: Vec<Nic>) -> RestoreTarget {
 }
 
 fn new_volume() -> RestoreTarget {
-    RestoreTarget::NewVolume { image: false, uid: Some(Uid::from_random(UID)), first_uid: None }
+    RestoreTarget::NewVolume { image: false, uid: Some(Uid::from_random(UID)), first_uid: None, node: None }
 }
 
 fn plan(backup: &str, target: RestoreTarget) -> RestorePlan {
@@ -93,7 +93,7 @@ fn a_volume_that_moves_keeps_the_uid_of_its_backups_and_no_restore_takes_that() 
         assert_ne!(now, first);
         assert_eq!((c.world.backup_uid(now), c.world.present_uid(first)), (first, now));
     }
-    let target = RestoreTarget::NewVolume { image: false, uid: Some(first), first_uid: None };
+    let target = RestoreTarget::NewVolume { image: false, uid: Some(first), first_uid: None, node: None };
     c.ok(restore(plan("backup", target)));
     assert_ne!(c.world.volumes[&name("r")].backup_uid(), first);
 }
@@ -140,8 +140,7 @@ fn a_fallback_deletes_nothing_that_another_task_has_restored_meanwhile() {
     }
 }
 
-#[test]
-fn local_disks_are_restored_on_a_node_that_their_vm_may_run_on() {
+fn with_local_pool() -> Cluster {
     let mut c = Cluster::newest(&["hv1", "hv2"]);
     c.put(Object::Repository((*with_repository().world.repositories[&name("vault")]).clone()));
     let nodes = [name("hv1"), name("hv2")].into();
@@ -149,6 +148,39 @@ fn local_disks_are_restored_on_a_node_that_their_vm_may_run_on() {
         name: name("fast"),
         spec: PoolSpec { kind: PoolKind::LocalDirectory, path: "/srv/fast".into(), nodes },
     });
+    c
+}
+
+#[test]
+fn vms_with_local_disks_and_no_home_are_not_all_restored_on_one_node() {
+    let mut c = with_local_pool();
+    let nodes = ["a", "b", "c", "d"].map(|vm| {
+        let spec = VmSpec { disks: vec![disk(vm, MIB)], ..spec() };
+        let mut plan = plan(vm, RestoreTarget::NewVm(RestoredVm { spec, machine_type: String::new() }, None));
+        plan.name = name(vm);
+        plan.disks[0].volume = name(vm);
+        c.ok(restore(plan));
+        c.world.volumes[&name(vm)].spec.node.clone()
+    });
+    assert_eq!(nodes, ["hv1", "hv2", "hv1", "hv2"].map(|node| Some(name(node))));
+}
+
+#[test]
+fn a_local_volume_is_restored_on_its_node_if_that_exists() {
+    for (wanted, expected) in [("hv2", "hv2"), ("lost", "hv1")] {
+        let mut c = with_local_pool();
+        let node = Some(name(wanted));
+        c.ok(restore(plan(
+            "cd",
+            RestoreTarget::NewVolume { image: false, uid: None, first_uid: None, node },
+        )));
+        assert_eq!(c.world.volumes[&name("r")].spec.node, Some(name(expected)));
+    }
+}
+
+#[test]
+fn local_disks_are_restored_on_a_node_that_their_vm_may_run_on() {
+    let mut c = with_local_pool();
     let spec = VmSpec { disks: vec![disk("r", MIB)], node_limit: [name("hv2")].into(), ..spec() };
     c.ok(restore(plan("cd", RestoreTarget::NewVm(RestoredVm { spec, machine_type: String::new() }, None))));
     assert_eq!(c.world.volumes[&name("r")].spec.node, Some(name("hv2")));

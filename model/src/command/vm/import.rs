@@ -1,6 +1,7 @@
 //! Imports a VM. The first decision defines it with its volumes, so their names are reserved; then the client uploads the files.
 //! Until all have arrived and are verified, a failure or a cancellation removes the VM and the volumes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{define, identity, unfinished};
@@ -10,7 +11,9 @@ use crate::command::storage::adoption::{self, Adoption};
 use crate::command::storage::{volume, volume_checks, worker};
 use crate::context::Context;
 use crate::name::{Name, Uid};
+use crate::plan::{needed_mib, usable_mib};
 use crate::rejection::{Rejection, RejectionKind};
+use crate::storage::Pools;
 use crate::task::{Subject, Task, TaskFile, TaskKind, TaskState};
 use crate::vm::Disk;
 use crate::vm::{Vm, VmSpec};
@@ -212,15 +215,46 @@ pub(super) fn new_pool(world: &World, disk: &Disk) -> Name {
     world.named_pool(disk).cloned().unwrap_or_else(|| world.default_pool())
 }
 
-/// Where a restored VM's volume in a local pool belongs: beside its other ones, or on a node that it may run on. None: anywhere.
-fn local_node(world: &World, spec: &VmSpec, pool: &Name) -> Option<Name> {
-    let local = world.pools.get(pool).filter(|pool| pool.spec.is_local())?;
-    let is_usable = |node: &&Name| {
-        local.spec.is_on(node)
-            && world.nodes.get(*node).is_some_and(|node| node.is_reachable() && !node.spec.maintenance)
-    };
+/// Whether the pool is local, and a new volume can be on this node.
+pub(in crate::command) fn can_hold(world: &World, pool: &Name, node: &Name) -> bool {
+    world.pools.get(pool).is_some_and(|pool| pool.spec.is_local() && pool.spec.is_on(node))
+        && world.nodes.get(node).is_some_and(|node| node.is_reachable() && !node.spec.maintenance)
+}
+
+/// Where the VM's volume in a local pool belongs: beside its other ones, or on a node that it may run on. None: anywhere.
+pub(in crate::command) fn local_node(world: &World, spec: &VmSpec, pool: &Name) -> Option<Name> {
+    if !world.is_local_pool(pool) {
+        return None;
+    }
+    let is_usable = |node: &&Name| can_hold(world, pool, node);
     let beside = spec.disks.iter().filter_map(|disk| world.volumes.get(&disk.volume)?.spec.node.as_ref());
-    beside.chain(&spec.home).chain(&spec.node_limit).find(is_usable).cloned()
+    if let Some(node) = beside.chain(&spec.home).find(is_usable) {
+        return Some(node.clone());
+    }
+    let pools = Pools::of(world);
+    let bound = bound_mib(world);
+    let is_allowed = |node: &Name| spec.node_limit.is_empty() || spec.node_limit.contains(node);
+    let emptiest = world
+        .nodes
+        .values()
+        .filter(|node| can_hold(world, pool, &node.meta.name) && is_allowed(&node.meta.name))
+        .filter(|node| pools.lack(node, pool).is_none())
+        .min_by_key(|node| {
+            let taken_mib = bound.get(&node.meta.name).copied().unwrap_or(0) + needed_mib(spec);
+            taken_mib * 1_000_000 / usable_mib(node).max(1)
+        });
+    emptiest.map(|node| &node.meta.name).or_else(|| spec.node_limit.iter().find(is_usable)).cloned()
+}
+
+/// The memory of the VMs whose local disks bind them to each node. Placement does not count those that are off.
+fn bound_mib(world: &World) -> BTreeMap<Name, u64> {
+    let mut bound: BTreeMap<Name, u64> = BTreeMap::new();
+    for vm in world.vms.values() {
+        if let Some(node) = world.local_volumes(vm).find_map(|volume| volume.spec.node.clone()) {
+            *bound.entry(node).or_default() += needed_mib(&vm.spec);
+        }
+    }
+    bound
 }
 
 /// Empty: a node lacks the machine type of the export, so the first start chooses one.

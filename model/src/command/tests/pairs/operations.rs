@@ -417,7 +417,7 @@ fn restore(vm: &str, target: fn(RestoredVm) -> RestoreTarget, boot: Boot) -> Com
 fn restore_volume() -> Command {
     restore_plan(
         name("copy"),
-        RestoreTarget::NewVolume { image: false, uid: None, first_uid: None },
+        RestoreTarget::NewVolume { image: false, uid: None, first_uid: None, node: None },
         vec![name("copy")],
         Boot::No,
     )
