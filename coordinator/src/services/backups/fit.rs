@@ -61,6 +61,7 @@ impl Fitting<'_> {
         let mut spec = self.parse(&subject, spec)?;
         spec.boot_order = boot_order(&spec, backup, options);
         notes.extend(self.later_changes(&spec));
+        notes.extend(self.replaced().and_then(|vm| lost_plans(self.world, vm, &spec)));
         for disk in &options.attach {
             if !spec.disks.iter().any(|has| has.volume == disk.volume) {
                 spec.disks.push(disk.clone());
@@ -352,6 +353,16 @@ impl Fitting<'_> {
     }
 }
 
+/// Plans choose their VMs by tags, and a VM that none covers is no fault.
+fn lost_plans(world: &World, vm: &Vm, spec: &VmSpec) -> Option<String> {
+    let restored = Vm { spec: spec.clone(), ..vm.clone() };
+    let plans = world.backup_plans.values();
+    let lost = plans.filter(|plan| plan.covers(world, vm) && !plan.covers(world, &restored));
+    let lost: Vec<String> = lost.map(|plan| plan.subject()).collect();
+    (!lost.is_empty())
+        .then(|| format!("it gets the tags of its backup, which ends its backups by {}", listed(lost)))
+}
+
 /// A VM that has never run has no home, but its local disks have a node.
 fn spec_with_home(state: &World, vm: Uid) -> Option<VmSpec> {
     let spec = &state.vm_by_uid(vm)?.spec;
@@ -476,8 +487,21 @@ mod tests {
     use pvc_model::{Cluster, Object, Timestamp};
     use pvc_proto::convert::wire_time;
 
-    use super::super::testing::{FakeArchive, LOST, backup, meta, name, vm, volume, world};
-    use super::{History, Options, boot_order, check_replaced, other_user, renamed_disks};
+    use super::super::testing::{FakeArchive, LOST, backup, meta, name, plan, vm, volume, world};
+    use super::{History, Options, boot_order, check_replaced, lost_plans, other_user, renamed_disks};
+
+    #[test]
+    fn a_restore_over_a_vm_names_the_plans_that_its_earlier_tags_lose() {
+        let mut nightly = plan("vault", "7d", 1);
+        nightly.spec.tags.insert(name("prod"));
+        let world = world([Object::BackupPlan(nightly)]);
+        let mut web = vm(meta("web", 1, 10), &[]);
+        let earlier = web.spec.clone();
+        assert_eq!(lost_plans(&world, &web, &earlier), None);
+        web.spec.tags.insert(name("prod"));
+        assert_eq!(lost_plans(&world, &web, &web.spec), None);
+        assert!(lost_plans(&world, &web, &earlier).unwrap().contains("backup-plan/nightly"));
+    }
 
     #[tokio::test]
     async fn a_serial_number_that_disks_share_shows_no_rename() {
