@@ -19,7 +19,8 @@ use crate::status;
 
 /// What `pvc cluster backup` writes.
 pub(super) const STATE_FILE: &str = "cluster.backup";
-const KEEP: &str = "24,14d,8w,12m";
+/// A restore of the cluster as of some time needs a state from then, so these must last as long as any plan's backups.
+const KEEP: &str = "24,14d,8w,120m,100y";
 
 pub(super) async fn save(
     shared: &Shared,
@@ -52,4 +53,15 @@ pub(super) async fn save(
     }))
     .await;
     Ok(BackupOutcome::Done(job.collect().await?.result.summary))
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_model::backup::Keep;
+
+    #[test]
+    fn states_last_as_long_as_the_backups_of_long_retentions() {
+        let states: Keep = super::KEEP.parse().unwrap();
+        assert!(states.covers("7d,4w,36m,10y".parse().unwrap()));
+    }
 }
