@@ -359,8 +359,7 @@ fn lost_plans(world: &World, vm: &Vm, spec: &VmSpec) -> Option<String> {
     let plans = world.backup_plans.values();
     let lost = plans.filter(|plan| plan.covers(world, vm) && !plan.covers(world, &restored));
     let lost: Vec<String> = lost.map(|plan| plan.subject()).collect();
-    (!lost.is_empty())
-        .then(|| format!("it gets the tags of its backup, which ends its backups by {}", listed(lost)))
+    (!lost.is_empty()).then(|| format!("it gets the tags of its backup, and so leaves {}", listed(lost)))
 }
 
 /// A VM that has never run has no home, but its local disks have a node.
