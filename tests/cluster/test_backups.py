@@ -343,6 +343,7 @@ def test_single_files(hosts: Cluster, pool: str) -> None:
     odd, data = 'a "b" |\n!ü', os.urandom(3 * MIB)
     Path("tree/Docs").mkdir(parents=True)
     Path("tree/Docs", odd).write_bytes(data)
+    os.setxattr(Path("tree/Docs", odd), "user.note", b"kept")
     Path("tree/empty").touch()
     Path("tree/outside").symlink_to("/etc/passwd")
     run("mke2fs -q -t ext4 -d tree files 64M")
@@ -363,5 +364,6 @@ def test_single_files(hosts: Cluster, pool: str) -> None:
     pvc("backup files get files /Docs")
     with tarfile.open("Docs.tar") as archive:
         assert (member := archive.extractfile(f"./{odd}")) and member.read() == data
+        assert archive.getmember(f"./{odd}").pax_headers["SCHILY.xattr.user.note"] == "kept"
     guest.remove()
     assert_clean(hosts, pool)

@@ -264,7 +264,7 @@ impl Session {
             let command = match file.kind() {
                 BackupFileKind::File => format!("download {} /dev/stdout", quoted(&path)),
                 BackupFileKind::Directory => {
-                    format!("tar-out {} /dev/stdout numericowner:true", quoted(&path))
+                    format!("tar-out {} /dev/stdout numericowner:true xattrs:true acls:true", quoted(&path))
                 }
                 _ => {
                     return Err(Failure::Request(format!("{} is neither a file nor a directory", work.path)));
