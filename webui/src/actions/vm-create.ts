@@ -3,6 +3,7 @@
 import { call, caller } from '../api/call';
 import type { Profile, Vm, VmSpec } from '../api/schema';
 import { hasRole } from '../state/session';
+import { vms } from '../state/store';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Path, type Values } from './action';
@@ -139,7 +140,8 @@ export function createVm(from: { image?: string; cd?: string; profile?: string }
         const spec = withDevices(request.spec, request.name ?? '', values);
         const whole = { ...request, profiles: chosenProfiles(values), spec, applyDefaults: true };
         if (created?.request !== JSON.stringify(whole)) {
-          refuseExisting(spec.disks, 'Give the VM another name, or rename the volume.');
+          // For a name that is taken, the cluster has the better answer.
+          if (!vms.get(request.name)) refuseExisting(spec.disks, 'Give the VM another name, or rename the volume.');
           created = { request: JSON.stringify(whole), vm: await call('CreateVm', whole, signal) };
         }
         if (values[KEYS]?.trim()) globalThis.localStorage?.setItem(keysItem(), values[KEYS]);
