@@ -111,7 +111,10 @@ pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_
     drop(lock);
     let mut summary = format!("{} of {} read", show_bytes(found.read_bytes), show_bytes(found.stored_bytes));
     // A repair must not count on a file that it can't read.
-    if job.repair && found.has_damage() && found.denials.is_empty() {
+    if job.repair && !found.denials.is_empty() {
+        summary +=
+            "; nothing is repaired until each denied file can be read, or is moved out of the repository";
+    } else if job.repair && found.has_damage() {
         // If the repair fails, the findings still count.
         match repair_and_examine(repository, &found, job.parts <= 1, channel) {
             Ok((removed, left)) => {

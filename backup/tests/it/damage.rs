@@ -442,6 +442,7 @@ fn a_denied_pack_does_not_hide_the_damage_of_another() {
         found.summary
     );
     assert!(found.summary.contains("owner and permissions"), "{}", found.summary);
+    assert!(found.summary.contains("nothing is repaired"), "{}", found.summary);
     assert_eq!(vault.files("data"), packs);
 }
 

@@ -62,10 +62,11 @@ fn of_repository(repository: &Repository) -> Vec<Finding> {
     let backups = status.damage.backups.iter().map(|(id, subject)| format!("backup {id} of {subject}"));
     if !status.damage.files.is_empty() {
         let message = format!("repository {name} has {}", counted(status.damage.files.len(), "damaged file"));
-        faults.push(
-            finding("backup-damaged", name, message, format!("run `pvc backup repository repair {name}`; if files stay, back up again, remove the damaged backups, and repeat it"))
-                .affecting(backups),
+        let help = format!(
+            "run `pvc backup repository repair {name}`. If it says that access is denied, restore that access. \
+             If other files stay, back up again, remove the damaged backups, and repeat it"
         );
+        faults.push(finding("backup-damaged", name, message, help).affecting(backups));
     } else if !subjects.is_empty() {
         let count = counted(status.damage.backups.len(), "damaged backup");
         let help = format!(
