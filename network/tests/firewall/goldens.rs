@@ -1,4 +1,4 @@
-//! Compares both tables with stored texts, so that every change is visible. After an intended change, write them with
+//! Compares the tables with stored texts, so that every change is visible. After an intended change, write them with
 //! `PVC_WRITE_GOLDENS=1` and check the difference.
 
 use std::path::Path;
