@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{BackupPlan, Maintenance, Repository, Slots, Work};
 use crate::command::{BackupCommand, task_snapshot};
 use crate::task::TaskKind;
-use crate::{Command, Meta, Name, Task, Timestamp, Vm, Volume, World};
+use crate::{Command, Context, Meta, Name, Rejection, Task, Timestamp, Vm, Volume, World, decide};
 
 /// Backups of plans wait for these limits before they take their snapshots.
 const ON_NODE_MAX: usize = 2;
@@ -106,6 +106,24 @@ pub fn due_backups(
         }
     }
     commands
+}
+
+/// Why a backup of the VM that is due can't begin. Such a refusal is no attempt, so no record has it.
+pub fn hindrance(
+    world: &World,
+    plans: &[(Arc<BackupPlan>, Slots)],
+    vm: &Vm,
+    now: Timestamp,
+) -> Option<Rejection> {
+    if world.backup_series(vm.uid()).iter().any(|series| world.is_backup_running(series)) {
+        return None;
+    }
+    let mut due = plans.iter().filter(|(plan, slots)| {
+        plan.covers(world, vm) && plan.is_due(*slots, &vm.meta, world.series_of_plan(vm.uid(), plan), now)
+    });
+    due.find_map(|(plan, _)| {
+        decide(world, &Covered::Vm(vm).command(plan), &mut Context::new(now, "pvc", [now.0, 0])).err()
+    })
 }
 
 /// A copy follows the last backup of a run. During a long run, there is one every hour.

@@ -122,7 +122,7 @@ impl BackupService for Backups {
             Ok(move |vm: &Vm| is_called(vm) && !world.is_test_vm(vm))
         };
         let state = |world: &World, vm: &Vm| {
-            (0, state::of(world, plans.get_or_insert_with(|| slots::of_all(world, now)), vm, now))
+            (0, state::explained(world, plans.get_or_insert_with(|| slots::of_all(world, now)), vm, now))
         };
         let (states, next_page_token, revision) = self.0.page(request, select, state).await?;
         Ok(Response::new(v1::ListBackupStatesResponse { states, next_page_token, revision }))

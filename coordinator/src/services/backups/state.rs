@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use pvc_model::backup::schedule::hindrance;
 use pvc_model::backup::{BackupPlan, GoodBackup, Series, Slots};
 use pvc_model::task::TaskState;
 use pvc_model::{Timestamp, Vm, World};
@@ -27,6 +28,22 @@ fn is_damaged(world: &World, series: &Series) -> bool {
     repository
         .zip(series.good.as_ref())
         .is_some_and(|(repository, last)| repository.status.may_have_lost(&last.id))
+}
+
+/// With the cause that holds up a due backup. It costs a decision, so the metrics do without.
+pub(super) fn explained(
+    world: &World,
+    plans: &[(Arc<BackupPlan>, Slots)],
+    vm: &Vm,
+    now: Timestamp,
+) -> BackupState {
+    let mut state = of(world, plans, vm, now);
+    if let Some(refusal) = hindrance(world, plans, vm, now) {
+        let about =
+            if refusal.subject == vm.subject() { String::new() } else { format!("{}: ", refusal.subject) };
+        state.failure = format!("the backup waits: {about}{}", refusal.detail);
+    }
+    state
 }
 
 pub(super) fn of(world: &World, plans: &[(Arc<BackupPlan>, Slots)], vm: &Vm, now: Timestamp) -> BackupState {

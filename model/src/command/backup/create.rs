@@ -10,13 +10,15 @@ use crate::backup::{BackupTask, Repository, Work};
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
 use crate::command::storage::volume_checks::{
-    require_idle, require_quiet, require_ready, require_rolled_back, task_snapshot,
+    is_quiet_until_start, refuse_overlay, require_idle, require_quiet, require_ready, require_rolled_back,
+    task_snapshot,
 };
 use crate::command::storage::{bases, worker};
-use crate::command::unconfirmed::{refuse_held, refuse_unfound};
+use crate::command::unconfirmed::{refuse_held, refuse_unconfirmed, refuse_unfound};
 use crate::command::vm::export;
 use crate::context::Context;
 use crate::name::{Name, Uid};
+use crate::phase::vm_phase;
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskFile};
 use crate::volume::Volume;
@@ -50,15 +52,24 @@ pub(super) fn of_vm(
     refuse_unfound(vm)?;
     let is_steady =
         |volume: &Arc<Volume>| world.running_user(volume).is_some() || require_quiet(world, volume).is_ok();
-    if !world.writable_disks(vm).all(is_steady) {
+    if !world.writable_disks(vm).all(is_steady) && !is_quiet_until_start(world, vm) {
         world.writable_disks(vm).try_for_each(|volume| require_idle(world, volume, None))?;
-        let refusal = |detail| Rejection::precondition("vm-steady", vm.subject(), detail);
-        return Err(if vm.is_proven_off() {
-            refusal("it is off, but may start by itself at any moment").help(format!("pvc vm stop {name}"))
-        } else {
-            refusal("it is starting, stopping or migrating")
-                .help(format!("try again; pvc vm info {name} shows its state"))
-        });
+        let refusal = |detail: String| Rejection::precondition("vm-steady", vm.subject(), detail);
+        if vm.is_proven_off() && vm.task.is_none() {
+            refuse_unconfirmed(world, name)?;
+            for volume in world.writable_disks(vm) {
+                refuse_overlay(volume)?;
+                refuse_held(world, volume, None)?;
+            }
+            let refusal = refusal("another VM may write to one of its disks".to_owned());
+            return Err(refusal.help(format!("shut down both; pvc vm info {name} shows its disks")));
+        }
+        let (_, reason) = vm_phase(world, vm);
+        let detail = match reason.as_str() {
+            "" => "it is starting, stopping or migrating".to_owned(),
+            reason => format!("it is neither running steadily nor proven off: {reason}"),
+        };
+        return Err(refusal(detail).help(format!("try again; pvc vm info {name} shows its state")));
     }
     let mut draft = Draft::new(world, format!("back up {}", vm.subject()), context);
     let work = |off_at| Work::Create { plan: plan.cloned(), off_at, summary: String::new() };

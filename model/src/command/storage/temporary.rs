@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::snapshots::{Act, Request, request_all};
-use super::volume_checks::{is_of_task, require_quiet, task_snapshot};
+use super::volume_checks::{is_of_task, is_quiet_until_start, require_quiet, task_snapshot};
 use super::worker;
 use crate::command::draft::Draft;
 use crate::name::Name;
@@ -20,10 +20,14 @@ pub(in crate::command) fn take(
     volumes: &[&Arc<Volume>],
 ) -> Result<Option<Name>, Rejection> {
     let world = &draft.world;
+    let is_backup = world.tasks.get(task).is_some_and(|task| task.kind.backup().is_some());
+    // Its start would not wait for a snapshot.
+    if is_backup && is_quiet_until_start(world, vm) {
+        return Ok(None);
+    }
     // It becomes the base of the next backup.
-    let is_base = world.tasks.get(task).is_some_and(|task| task.kind.backup().is_some())
-        && !volumes.is_empty()
-        && volumes.iter().all(|volume| world.keeps_bases(&volume.spec.pool));
+    let is_base =
+        is_backup && !volumes.is_empty() && volumes.iter().all(|volume| world.keeps_bases(&volume.spec.pool));
     if !is_base && volumes.iter().all(|volume| require_quiet(world, volume).is_ok()) {
         return Ok(None);
     }

@@ -6,7 +6,7 @@ use crate::name::{Name, Uid};
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Pools;
 use crate::task::TaskKind;
-use crate::vm::{Disk, DiskCache, VmSpec};
+use crate::vm::{Disk, DiskCache, Vm, VmSpec};
 use crate::volume::{TASK_SNAPSHOT, Volume, VolumePhase, VolumeSnapshot, VolumeSpec, VolumeStatus};
 use crate::world::World;
 
@@ -216,6 +216,21 @@ pub(in crate::command) fn refuse_image(volume: &Volume) -> Result<(), Rejection>
 pub fn require_quiet(world: &World, volume: &Volume) -> Result<(), Rejection> {
     refuse_overlay(volume)?;
     if volume.spec.image { Ok(()) } else { require_users_off(world, volume) }
+}
+
+/// Whether the VM is failed or waits to be started, and nothing writes to its disks before its next start. That may come at any
+/// moment and waits for nobody, so a reader must check afterwards that there was none.
+pub(in crate::command) fn is_quiet_until_start(world: &World, vm: &Vm) -> bool {
+    let is_own = |volume: &Volume| {
+        refuse_overlay(volume).is_ok()
+            && refuse_held(world, volume, None).is_ok()
+            && world.users_of_volume(&volume.meta.name).all(|user| *user == vm.meta.name)
+    };
+    vm.desired == crate::vm::Power::On
+        && vm.task.is_none()
+        && vm.is_proven_off()
+        && world.is_confirmed(vm)
+        && world.writable_disks(vm).all(|volume| is_own(volume))
 }
 
 pub(in crate::command) fn require_users_off(world: &World, volume: &Volume) -> Result<(), Rejection> {

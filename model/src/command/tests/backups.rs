@@ -9,7 +9,7 @@ use crate::command::{
 };
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
-use crate::vm::{Disk, VmSpec};
+use crate::vm::{Disk, ObservedPhase, Vm, VmSpec};
 use crate::volume::{VolumePhase, VolumeSpec};
 use crate::{Command, Name};
 
@@ -56,6 +56,33 @@ fn a_backup_of_a_vm_that_is_off_is_not_approved_after_a_change() {
         c.work_volumes();
         assert_eq!(backed_up(&c.world, &c.world.tasks[&task]).is_ok(), change.is_none(), "{change:?}");
     }
+}
+
+#[test]
+fn a_failed_vm_is_backed_up_until_it_starts() {
+    let mut cluster = with_repository();
+    cluster.running_as_made("a", "hv1");
+    cluster.sees("a", ObservedPhase::Failed);
+    let task = begin(&mut cluster, back_up());
+    settle(&mut cluster, &task);
+    assert_eq!(backed_up(&cluster.world, &cluster.world.tasks[&task]), Ok(()));
+    cluster.ok(StartVm { name: name("a"), node: None });
+    assert!(backed_up(&cluster.world, &cluster.world.tasks[&task]).is_err());
+}
+
+#[test]
+fn a_vm_that_waits_for_its_start_is_backed_up_until_then() {
+    let mut cluster = with_repository();
+    cluster.running_as_made("a", "hv1");
+    cluster.sees("a", ObservedPhase::Stopped);
+    let stopped = cluster.vm("a");
+    cluster.world.put(crate::Object::Vm(Vm { release: true, ..stopped.clone() }));
+    let task = begin(&mut cluster, back_up());
+    settle(&mut cluster, &task);
+    assert!(cluster.world.volumes.values().all(|volume| volume.status.snapshots.is_empty()));
+    assert_eq!(backed_up(&cluster.world, &cluster.world.tasks[&task]), Ok(()));
+    cluster.world.put(crate::Object::Vm(stopped));
+    assert!(backed_up(&cluster.world, &cluster.world.tasks[&task]).is_err());
 }
 
 #[test]

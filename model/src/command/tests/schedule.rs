@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::backups::{back_up, end, with_repository};
 use super::pairs::hosts;
 use super::saved_vms::{MIB, begin, settle};
-use crate::backup::schedule::{due_backups, due_copy, due_maintenance};
+use crate::backup::schedule::{due_backups, due_copy, due_maintenance, hindrance};
 use crate::backup::{
     DAY_SECONDS, Inventory, Maintenance, MissingBackup, PlanCopy, PlanSpec, RepositorySpec, Slots,
     TestCriteria, Work,
@@ -63,6 +63,19 @@ fn begin_due(c: &mut Cluster, slot: u64) -> String {
         c.ok(command);
     }
     vms.join(" ")
+}
+
+#[test]
+fn a_plan_backs_up_a_failed_vm_and_knows_why_another_waits() {
+    let mut cluster = with_plan();
+    cluster.sees("a", crate::vm::ObservedPhase::Failed);
+    cluster.sees("b", crate::vm::ObservedPhase::Backoff);
+    let now = Timestamp(cluster.now);
+    let slots = Slots { previous: Timestamp(0), last: now };
+    let plans = [(Arc::clone(&cluster.world.backup_plans[&name("nightly")]), slots)];
+    assert_eq!(begin_due(&mut cluster, now.0), "a c");
+    let rule = |vm: &str| hindrance(&cluster.world, &plans, &cluster.vm(vm), now).map(|refusal| refusal.rule);
+    assert_eq!(["a", "b", "c"].map(rule), [None, Some("vm-steady"), None]);
 }
 
 #[test]

@@ -142,7 +142,7 @@ pub(in crate::command) fn unchanged<'w>(
     for volume in world.writable_disks(vm) {
         let name = &volume.meta.name;
         match off_at {
-            Some(generation) if generation != vm.boot_generation => {
+            Some(generation) if generation != vm.boot_generation || vm.should_run() && !vm.is_failed() => {
                 return Err(format!("the VM was started {during}"));
             }
             Some(_) if volume.meta.updated > task.started || volume.status.roll_back.is_some() => {
