@@ -71,6 +71,13 @@ pub(super) fn of_vm(
         };
         return Err(refusal(detail).help(format!("try again; pvc vm info {name} shows its state")));
     }
+    // A change that has failed, which is reported as 0, may never succeed. It must not stop the VM's backups.
+    if vm.is_hot_plug_pending(world) && vm.current_observation().is_some_and(|seen| seen.applied_devices != 0)
+    {
+        let detail = "its node is still changing the guest's devices";
+        return Err(Rejection::precondition("vm-steady", vm.subject(), detail)
+            .help(format!("try again; pvc vm info {name} shows its state")));
+    }
     let mut draft = Draft::new(world, format!("back up {}", vm.subject()), context);
     let work = |off_at| Work::Create { plan: plan.cloned(), off_at, summary: String::new() };
     let task = export::begin(&mut draft, vm, |files, off_at| work(off_at).kind(repository, files))?;

@@ -86,6 +86,22 @@ fn a_vm_that_waits_for_its_start_is_backed_up_until_then() {
 }
 
 #[test]
+fn no_backup_begins_while_a_hot_plug_is_pending() {
+    let mut cluster = with_repository();
+    cluster.running_as_made("a", "hv1");
+    let applied = |cluster: &mut Cluster, disks: usize| {
+        let mut vm = cluster.vm("a");
+        let plugged = VmSpec { disks: vm.spec.disks[..disks].to_vec(), ..vm.spec.clone() };
+        vm.observed.as_mut().unwrap().applied_devices = plugged.devices_checksum();
+        cluster.world.put(crate::Object::Vm(vm));
+    };
+    applied(&mut cluster, 1);
+    assert_eq!(cluster.rule(back_up()), "vm-steady");
+    applied(&mut cluster, 2);
+    cluster.ok(back_up());
+}
+
+#[test]
 fn a_disk_that_a_wrong_clock_has_dated_can_be_backed_up() {
     let mut c = with_repository();
     c.now += 86_400_000;
