@@ -22,8 +22,8 @@ fn phase(cluster: &Cluster, vm: &str) -> VmPhase {
 }
 
 #[test]
-fn a_shutdown_and_a_restart_say_that_the_guest_was_powered_off() {
-    let forced = "the guest did not shut down within 180 s, so it was powered off";
+fn a_shutdown_and_a_restart_say_that_the_guest_may_have_been_powered_off() {
+    let forced = "no shutdown was reported within 180 s, so the guest may have been powered off";
     let restart = RestartVm { name: name("a"), grace_seconds: 0 };
     for (command, end) in [(shutdown("a"), Stopped), (restart, Running)] {
         for (millis, message) in [(179_000, ""), (180_100, forced)] {

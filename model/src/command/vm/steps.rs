@@ -159,13 +159,14 @@ fn restart(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     }
 }
 
-/// Empty if the guest, which has ended at `off`, did so within its grace period.
+/// Empty if the guest's end, of which the leader has learned at `off`, was within its grace period. Nodes report neither how nor
+/// when it ended, and a report may be late.
 fn forced_power_off(task: &Task, vm: &Vm, off: Timestamp) -> String {
     let grace = u64::from(vm.off_grace_seconds);
     if grace == 0 || off < task.started.plus_seconds(grace) {
         return String::new();
     }
-    format!("the guest did not shut down within {grace} s, so it was powered off")
+    format!("no shutdown was reported within {grace} s, so the guest may have been powered off")
 }
 
 fn go_off(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
