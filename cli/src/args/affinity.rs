@@ -40,13 +40,13 @@ Examples:
 #[command(group = clap::ArgGroup::new("whom").required(true).args(["vms", "tag"]))]
 pub struct About {
     /// VM that the rule applies to. Can be repeated, at most 1000 times
-    #[arg(long = "vm", value_name = "VM")]
+    #[arg(long = "vm", value_name = "VM", value_delimiter = ',')]
     pub vms: Vec<String>,
     /// Apply the rule to all VMs with this tag
     #[arg(short = 'g', long, value_name = "TAG")]
     pub tag: Option<String>,
     /// Node that the rule names. Can be repeated, at most 1000 times
-    #[arg(long = "node", value_name = "NODE")]
+    #[arg(long = "node", value_name = "NODE", value_delimiter = ',')]
     pub nodes: Vec<String>,
 }
 
@@ -56,13 +56,13 @@ pub struct About {
 pub struct Modify {
     pub name: String,
     /// Replace the rule's VMs. Can be repeated
-    #[arg(long = "vm", value_name = "VM", conflicts_with = "tag")]
+    #[arg(long = "vm", value_name = "VM", value_delimiter = ',', conflicts_with = "tag")]
     pub vms: Vec<String>,
     /// Apply the rule to all VMs with this tag instead
     #[arg(short = 'g', long, value_name = "TAG")]
     pub tag: Option<String>,
     /// Replace the rule's nodes. Can be repeated
-    #[arg(long = "node", value_name = "NODE")]
+    #[arg(long = "node", value_name = "NODE", value_delimiter = ',')]
     pub nodes: Vec<String>,
     /// Treat the rule as a preference: break it if a VM would otherwise not run
     #[arg(long, conflicts_with = "must")]

@@ -171,4 +171,26 @@ mod tests {
     fn the_tree_is_sound() {
         <Cli as clap::CommandFactory>::command().debug_assert();
     }
+
+    #[test]
+    fn repeatable_options_for_names_take_commas() {
+        let mut commands = vec![<Cli as clap::CommandFactory>::command()];
+        while let Some(command) = commands.pop() {
+            for option in command.get_arguments().filter(|option| option.get_long().is_some()) {
+                let value =
+                    option.get_value_names().and_then(|names| names.first()).map(|name| name.as_str());
+                let takes_names = matches!(value, Some("VM" | "NODE" | "TAG" | "PROFILE"));
+                if takes_names && matches!(option.get_action(), clap::ArgAction::Append) {
+                    assert_eq!(
+                        option.get_value_delimiter(),
+                        Some(','),
+                        "{} {}",
+                        command.get_name(),
+                        option.get_id()
+                    );
+                }
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
 }

@@ -28,7 +28,7 @@ pub struct UpgradeArgs {
     #[arg(long, conflicts_with_all = ["resume", "back", "cancel"])]
     pub all_packages: bool,
     /// Upgrade only this node. May be repeated
-    #[arg(long = "node", value_name = "NODE", conflicts_with_all = ["resume", "back", "cancel"])]
+    #[arg(long = "node", value_name = "NODE", value_delimiter = ',', conflicts_with_all = ["resume", "back", "cancel"])]
     pub nodes: Vec<String>,
     /// Copy the packages in this directory to the hosts first, over ssh [default: the hosts' own sources]
     #[arg(long, value_name = "DIR", conflicts_with = "action")]

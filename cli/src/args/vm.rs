@@ -248,7 +248,7 @@ pub struct Define {
     #[command(flatten)]
     pub guest: GuestFlags,
     /// Profile whose settings the VM gets, unless they are given here. Can be repeated: later ones override earlier ones
-    #[arg(long = "profile", value_name = "PROFILE")]
+    #[arg(long = "profile", value_name = "PROFILE", value_delimiter = ',')]
     pub profiles: Vec<String>,
     /// Value of a variable of the profiles. Can be repeated
     #[arg(long = "var", value_name = "NAME=VALUE", requires = "profiles")]
@@ -269,7 +269,7 @@ pub struct Vms {
     #[arg(value_name = "VM")]
     pub vms: Vec<String>,
     /// All VMs with this tag. Can be repeated: then they need all these tags
-    #[arg(short = 'g', long = "tag", value_name = "TAG")]
+    #[arg(short = 'g', long = "tag", value_name = "TAG", value_delimiter = ',')]
     pub tags: Vec<String>,
 }
 
@@ -292,13 +292,13 @@ pub struct SpecFlags {
     #[arg(long = "nic", value_name = "network=NETWORK")]
     pub nics: Vec<String>,
     /// Tag. Can be repeated; a VM has at most 64 tags
-    #[arg(short = 'g', long = "tag", value_name = "TAG")]
+    #[arg(short = 'g', long = "tag", value_name = "TAG", value_delimiter = ',')]
     pub tags: Vec<String>,
     /// Note. Can be repeated; a VM has at most 64 notes of up to 1024 characters each
     #[arg(long = "meta", value_name = "KEY=VALUE")]
     pub meta: Vec<String>,
     /// Node that the VM may run on. Can be repeated
-    #[arg(long = "node-limit", value_name = "NODE")]
+    #[arg(long = "node-limit", value_name = "NODE", value_delimiter = ',')]
     pub node_limit: Vec<String>,
     /// Home node [default: chosen at the first start]
     #[arg(long, value_name = "NODE")]
@@ -349,7 +349,7 @@ pub struct VmList {
     #[arg(short, long, value_enum)]
     pub state: Option<PhaseWord>,
     /// Show only VMs with this tag. Can be repeated
-    #[arg(short = 'g', long = "tag", value_name = "TAG")]
+    #[arg(short = 'g', long = "tag", value_name = "TAG", value_delimiter = ',')]
     pub tags: Vec<String>,
     /// Invert the filters: list the VMs that do not match
     #[arg(short, long)]

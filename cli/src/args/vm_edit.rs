@@ -29,10 +29,10 @@ pub struct Modify {
     #[arg(long, value_name = "SIZE", value_parser = parse_mib)]
     pub memory: Option<u64>,
     /// Add this tag. Can be repeated; a VM has at most 64 tags
-    #[arg(long, value_name = "TAG")]
+    #[arg(long, value_name = "TAG", value_delimiter = ',')]
     pub add_tag: Vec<String>,
     /// Remove this tag. Can be repeated
-    #[arg(long, value_name = "TAG")]
+    #[arg(long, value_name = "TAG", value_delimiter = ',')]
     pub remove_tag: Vec<String>,
     /// Set a note. Can be repeated; a VM has at most 64 notes of up to 1024 characters each. --unset removes notes
     #[arg(long, value_name = "KEY=VALUE")]
