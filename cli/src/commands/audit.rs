@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use jiff::Timestamp;
-use jiff::civil::DateTime;
+use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use pvc_model::written::{counted, parse_duration};
 use pvc_proto::v1::{AuditEntry, AuditKind, ListAuditRequest};
@@ -30,8 +30,8 @@ pub struct Audit {
     /// From this time on: 2h, 2026-12-01, or "2026-12-01 14:00" in UTC
     #[arg(long, value_name = "TIME", value_parser = moment)]
     since: Option<Timestamp>,
-    /// Up to this time
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    /// Up to this time, or to the end of this day
+    #[arg(long, value_name = "TIME", value_parser = last_moment)]
     until: Option<Timestamp>,
     /// Only of this actor: alice, token/ci
     #[arg(long, value_name = "ACTOR")]
@@ -80,6 +80,13 @@ fn moment(text: &str) -> Result<Timestamp, String> {
         .or_else(in_utc)
         .or_else(ago)
         .ok_or_else(|| "expected a time such as 2h, 2026-12-01 or \"2026-12-01 14:00\"".to_owned())
+}
+
+fn last_moment(text: &str) -> Result<Timestamp, String> {
+    let text = text.trim();
+    // A date with a time is a valid `Date` too.
+    let is_day = text.len() <= "2026-12-01".len() && text.parse::<Date>().is_ok();
+    if is_day { moment(&format!("{text}T23:59:59.999")) } else { moment(text) }
 }
 
 pub async fn run(cx: &mut Context<'_>, given: Audit) -> Result<(), Failure> {
@@ -141,6 +148,13 @@ async fn export(cx: &mut Context<'_>, mut request: ListAuditRequest, path: &Path
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn until_a_day_includes_that_day() {
+        let until = |text: &str| last_moment(text).unwrap().to_string();
+        assert_eq!(until("2026-12-01"), "2026-12-01T23:59:59.999Z");
+        assert_eq!(until("2026-12-01 00:00"), "2026-12-01T00:00:00Z");
+    }
 
     #[test]
     fn times_as_people_type_them() {
