@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use pvc_model::fence::Blocker;
-use pvc_model::{Name, Rejection, World, plan};
+use pvc_model::{Name, Rejection, RejectionKind, World, plan};
 use pvc_proto::internal::v1::HostUsageRequest;
 use pvc_proto::v1::usage_service_server::UsageService;
 use pvc_proto::v1::{self, Usage};
@@ -75,8 +75,7 @@ impl Usages {
         if exists(&self.0.core.world(), subject) {
             return Ok(());
         }
-        let missing = Rejection::not_found(pvc_model::written::clip(subject, 140).as_ref());
-        Err(refuse(missing.help("a subject is cluster, node/NAME, vm/NAME or pool/NAME")))
+        Err(refuse(missing(subject)))
     }
 
     /// Measures until the server shuts down. `folder` has the history.
@@ -168,5 +167,25 @@ fn exists(world: &World, subject: &str) -> bool {
         (Some("node"), Some(Ok(name))) => world.nodes.contains_key(&name),
         (Some("pool"), Some(Ok(name))) => world.pool_names().contains(&name),
         _ => false,
+    }
+}
+
+fn missing(subject: &str) -> Rejection {
+    let shown = pvc_model::written::clip(subject, 140).to_string();
+    let refusal = match subject.split_once('/') {
+        Some(("vm" | "node" | "pool", _)) => Rejection::not_found(shown),
+        _ => Rejection::new(RejectionKind::NotFound, "must-exist", shown, "it is not a subject"),
+    };
+    refusal.help("a subject is cluster, node/NAME, vm/NAME or pool/NAME")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::missing;
+
+    #[test]
+    fn a_bare_name_is_not_taken_for_a_kind() {
+        assert_eq!(missing("web1").detail, "it is not a subject");
+        assert!(missing("vm/web1").detail.starts_with("there is no such"));
     }
 }
