@@ -194,8 +194,7 @@ impl Run<'_> {
         advice.extend(self.restore.instant.then_some("The disks are still being copied"));
         advice.extend(repository.spec.read_only.then_some("The repository is read-only"));
         if self.restore.tags.is_empty() {
-            advice.extend((!self.saved.world.backup_plans.is_empty()).then_some("Restored plans are paused"));
-            advice.extend((!self.saved.world.users.is_empty()).then_some("Restored users are disabled"));
+            advice.extend(inactive(&self.saved.world, &self.shared.core.world()));
         }
         let advice = (!advice.is_empty()).then(|| advice.join(". "));
         Ok(tally.outcome(self.saved, &tally.restored(), advice))
@@ -303,5 +302,31 @@ impl Run<'_> {
             show_seconds(seconds.max(1))
         );
         Ok(tally.outcome(self.saved, &result, None))
+    }
+}
+
+/// Plans and users that this cluster had already stay as they were.
+fn inactive(saved: &World, here: &World) -> Vec<&'static str> {
+    let is_paused = |name: &Name| here.backup_plans.get(name).is_some_and(|plan| plan.spec.paused);
+    let is_disabled = |name: &Name| here.users.get(name).is_some_and(|user| user.disabled);
+    let plans = saved.backup_plans.keys().any(is_paused).then_some("Restored plans are paused");
+    let users = saved.users.keys().any(is_disabled).then_some("Restored users are disabled");
+    plans.into_iter().chain(users).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_model::Object;
+
+    use super::inactive;
+    use crate::services::backups::testing::{plan, world};
+
+    #[test]
+    fn a_plan_that_stays_active_is_not_called_paused() {
+        let mut nightly = plan("vault", "7d", 1);
+        let saved = world([Object::BackupPlan(nightly.clone())]);
+        assert!(inactive(&saved, &saved).is_empty());
+        nightly.spec.paused = true;
+        assert_eq!(inactive(&saved, &world([Object::BackupPlan(nightly)])), ["Restored plans are paused"]);
     }
 }
