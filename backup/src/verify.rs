@@ -173,6 +173,9 @@ pub fn examine(
         // S3 denies even the size of a denied pack, but lists it.
         index.stored_packs()?;
     }
+    if !index.denials.is_empty() {
+        index = index.with_unindexed()?;
+    }
     index.distrusted.clone_from(&damaged);
     let mut backups = damaged_backups(&roots, &index, &mut denials)?;
     damaged.extend(denials.iter().filter_map(|denial| id_at(PACKS, Path::new(&denial.file))));
@@ -206,7 +209,7 @@ fn damaged_backups<'r>(
     let mut broken = HashSet::new();
     for root in &roots.intact {
         match walk.is_whole(root) {
-            Ok(false) if index.denials.is_empty() => drop(broken.insert(root.id)),
+            Ok(false) if index.denied_pack.is_none() => drop(broken.insert(root.id)),
             Ok(_) => {}
             Err(Error::Denied(denial)) => denials.push(denial),
             Err(error) => return Err(error),

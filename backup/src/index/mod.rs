@@ -102,7 +102,7 @@ pub struct Index {
     distrusts_others: bool,
     has_unindexed: bool,
     /// One without an index whose header was denied. It may have any blob.
-    denied_pack: Option<Id>,
+    pub denied_pack: Option<Id>,
 }
 
 impl Index {
@@ -155,7 +155,7 @@ impl Index {
     }
 
     /// Adds the packs that no intact index file lists, in memory. So a reader needs no repair, which needs write access.
-    fn with_unindexed(mut self) -> Result<Self> {
+    pub fn with_unindexed(mut self) -> Result<Self> {
         let mut builder = Builder::default();
         let mut added = Vec::new();
         for (id, header) in self.unindexed()? {

@@ -480,6 +480,18 @@ fn no_new_backup_relies_on_a_denied_pack_and_no_old_one_counts_as_damaged() {
 }
 
 #[test]
+fn a_denied_index_file_does_not_hide_a_damaged_backup() {
+    let mut vault = Vault::new();
+    vault.store(&Disk::new(1, MIB, &[(0, MIB)]), "");
+    fs::set_permissions(&vault.files("index")[0], Permissions::from_mode(0o000)).unwrap();
+    let rotten = vault.store(&Disk::new(2, 2 * MIB, &[(0, 2 * MIB)]), "");
+    flip_a_bit(&vault.files("data")[0]);
+    let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: false });
+    let Some(Output::Result(found)) = vault.run_unprivileged(verify) else { panic!("no findings") };
+    assert_eq!(Vec::from_iter(found.damaged_backups.iter().map(|backup| &backup.id)), [&rotten]);
+}
+
+#[test]
 fn a_damaged_backup_stays_damaged_while_its_pack_is_denied() {
     let mut vault = Vault::new();
     vault.store(&Disk::new(1, MIB, &[(0, MIB)]), "");
