@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 const KINDS: [&str; 3] = ["vxlan", "vlan", "vmbr"];
 /// Names that PVC gives to bridges of the administrator.
 const NAMES: [&str; 3] = ["brupstream", "brcluster", "brstorage"];
-const TABLES: [&str; 3] = ["inet", "bridge", "ip"];
+const TABLES: [&str; 3] = ["inet pvc", "bridge pvc", "ip pvc-ways"];
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -60,8 +60,8 @@ fn of_links(links: &[Link]) -> Work {
 
 /// `tables` is the output of `nft list tables`.
 fn of_tables(tables: &str) -> Work {
-    let there = |family: &&str| tables.lines().any(|line| line.trim() == format!("table {family} pvc"));
-    TABLES.into_iter().filter(there).map(|family| words(&format!("nft delete table {family} pvc"))).collect()
+    let there = |table: &&str| tables.lines().any(|line| line.trim() == format!("table {table}"));
+    TABLES.into_iter().filter(there).map(|table| words(&format!("nft delete table {table}"))).collect()
 }
 
 /// `record` is the daemon's note of addresses that it has added, one on each line: ADDRESS DEVICE. A single address may
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn tables_and_addresses_go_if_they_are_there() {
-        let tables = "table inet filter\ntable inet pvc\ntable bridge pvc-own\n";
+        let tables = "table inet filter\ntable inet pvc\ntable bridge pvc-own\ntable ip pvc\n";
         assert_eq!(lines(&of_tables(tables)), ["nft delete table inet pvc"]);
         let addresses = "2: eth0    inet 10.0.0.9/24 scope global eth0\\       valid_lft forever\n\
                          2: eth0    inet 192.0.2.50/32 scope global eth0\\       valid_lft forever\n";

@@ -21,7 +21,7 @@ pub fn tables(listing: &str) -> Vec<Table<'_>> {
     let mut found = Vec::new();
     for line in listing.lines() {
         if let ["table", family @ ("ip" | "ip6" | "inet"), name, ..] = Vec::from_iter(line.split(' '))[..]
-            && (name != "pvc" || family == "ip6")
+            && ![("inet", "pvc"), ("ip", "pvc-ways")].contains(&(family, name))
         {
             found.push(Table { family, name });
         }
@@ -158,7 +158,10 @@ mod tests {
 
     #[test]
     fn only_ip_tables_of_others_count() {
-        assert_eq!(tables("table inet pvc\ntable ip pvc\ntable ip filter\ntable bridge site\n"), [FILTER]);
+        assert_eq!(
+            tables("table inet pvc\ntable ip pvc-ways\ntable ip filter\ntable bridge site\n"),
+            [FILTER]
+        );
     }
 
     #[test]

@@ -15,7 +15,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
 
-use super::table::{Family, NAME};
+use super::table::Family;
 
 /// `NFNLGRP_NFTABLES`, of linux/netfilter/nfnetlink.h.
 const GROUP: u32 = 7;
@@ -236,15 +236,15 @@ impl<'a> Message<'a> {
     /// If the message is about one of PVC's tables: which table, and what was changed. For everything inside a table,
     /// the first attribute is the table's name.
     fn about_ours(&self) -> Option<(Family, String)> {
-        if self.text(1)? != NAME {
-            return None;
-        }
         let family = match self.family {
             1 => Family::Inet,
             2 => Family::Ip,
             7 => Family::Bridge,
             _ => return None,
         };
+        if self.text(1)? != family.table() {
+            return None;
+        }
         let of = |attribute, what: &str| format!("{what} {}", self.text(attribute).unwrap_or("something"));
         let what = match self.kind {
             0 => "created the table".to_owned(),

@@ -1,4 +1,4 @@
-//! The firewall: the nftables tables `inet pvc`, `bridge pvc` and `ip pvc`. It never changes other tables.
+//! The firewall: the nftables tables `inet pvc`, `bridge pvc` and `ip pvc-ways`. It never changes other tables.
 //!
 //! ```text
 //! plan ──▶ routed, translation, ports: tables as values ──▶ differences from what was written last ──▶ one nft transaction
@@ -186,7 +186,7 @@ impl Firewall {
                     Family::Ip => &mut self.ways,
                 };
                 table.is_known = false;
-                said.push(format!("{} {what} ({} pvc)", transaction.by, family.as_str()));
+                said.push(format!("{} {what} ({})", transaction.by, family.qualified_table()));
             }
         }
         Ok(said)
@@ -242,7 +242,7 @@ impl TableState {
 
     /// The change that gives the table the wanted content. None: it already has it.
     async fn change(&self, wanted: &Option<Table>) -> Result<Option<Change>, NftError> {
-        let shown = format!("{} pvc", self.family.as_str());
+        let shown = self.family.qualified_table();
         let Some(wanted) = wanted else {
             let is_there = match self.is_known {
                 true => self.written.is_some(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pvc_process::{Cmd, CmdError};
 use serde::Deserialize;
 
-use super::table::{Counts, Family, NAME, NftRule};
+use super::table::{Counts, Family, NftRule};
 
 /// A hundred thousand rules take some seconds.
 const DEADLINE: Duration = Duration::from_secs(50);
@@ -99,19 +99,17 @@ pub async fn refused_of(rules: &[NftRule]) -> Result<Vec<(usize, String)>, NftEr
 /// Which of PVC's tables exist, no matter who has created them.
 pub async fn present() -> Result<Vec<Family>, NftError> {
     let listed = list(&["tables"]).await?;
-    let ours = |item: &Item| item.table.as_ref().is_some_and(|table| table.name == NAME);
-    let families: Vec<&str> = listed
-        .iter()
-        .filter(|item| ours(item))
-        .filter_map(|item| Some(item.table.as_ref()?.family.as_str()))
-        .collect();
-    Ok(Family::ALL.into_iter().filter(|family| families.contains(&family.as_str())).collect())
+    let is_present = |family: &Family| {
+        let mut tables = listed.iter().filter_map(|item| item.table.as_ref());
+        tables.any(|table| table.family == family.as_str() && table.name == family.table())
+    };
+    Ok(Family::ALL.into_iter().filter(is_present).collect())
 }
 
 /// The values of PVC's counters. Empty if the table does not exist. Call this only when necessary, because nft reads
 /// all existing rules before it lists anything.
 pub async fn counts(family: Family) -> Result<Counts, NftError> {
-    let listed = match list(&["counters", "table", family.as_str(), NAME]).await {
+    let listed = match list(&["counters", "table", family.as_str(), family.table()]).await {
         Err(NftError::Refused(said)) if said.contains("No such file or directory") => {
             return Ok(Counts::new());
         }

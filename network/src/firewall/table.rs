@@ -11,9 +11,6 @@ use pvc_model::Name;
 
 use super::index::Keys;
 
-/// The name of all tables.
-pub const NAME: &str = "pvc";
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
     /// Packets that are routed through the host or addressed to it.
@@ -35,10 +32,23 @@ impl Family {
         }
     }
 
+    /// The name of PVC's table. An administrator may have a table `ip pvc`.
+    pub fn table(self) -> &'static str {
+        match self {
+            Family::Inet | Family::Bridge => "pvc",
+            Family::Ip => "pvc-ways",
+        }
+    }
+
+    /// As nft's commands name the table: `inet pvc`.
+    pub fn qualified_table(self) -> String {
+        format!("{} {}", self.as_str(), self.table())
+    }
+
     /// The script that removes the table, whether it exists or not.
     pub fn removal(self) -> String {
-        let family = self.as_str();
-        format!("add table {family} {NAME}\ndelete table {family} {NAME}\n")
+        let table = self.qualified_table();
+        format!("add table {table}\ndelete table {table}\n")
     }
 }
 
@@ -242,17 +252,17 @@ impl Table {
 }
 
 struct Script {
-    family: &'static str,
+    table: String,
     text: String,
 }
 
 impl Script {
     fn new(family: Family) -> Self {
-        Script { family: family.as_str(), text: String::new() }
+        Script { table: family.qualified_table(), text: String::new() }
     }
 
     fn line(&mut self, verb: &str, name: &str, rest: &str) {
-        let line = format!("{verb} {} {NAME} {name} {rest}", self.family);
+        let line = format!("{verb} {} {name} {rest}", self.table);
         self.text.push_str(line.trim_end());
         self.text.push('\n');
     }
@@ -297,7 +307,7 @@ impl Script {
 
     fn rules(&mut self, name: &str, chain: &Chain) {
         for rule in chain.rules.iter() {
-            let _ = writeln!(self.text, "add rule {} {NAME} {name} {}", self.family, rule.shown());
+            let _ = writeln!(self.text, "add rule {} {name} {}", self.table, rule.shown());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The table `ip pvc`: it keeps TCP connections alive whose port has several ways in, such as two port forwards.
+//! The table `ip pvc-ways`: it keeps TCP connections alive whose port has several ways in, such as two port forwards.
 //!
 //! A new primary does not know by which way a connection came. If the guest sends first, the client gets an untracked copy from each
 //! way. It acknowledges the right one, and `nat-in` then tracks the connection. Its resets for the others belong to no connection, and
