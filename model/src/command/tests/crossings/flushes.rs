@@ -2,9 +2,9 @@
 
 use super::{add_disk, changed, flush, host_dies, running, take_snapshot, worker_reports};
 use crate::command::Command::*;
-use crate::command::MigrationEvent;
 use crate::command::tests::backups::{back_up, with_repository};
 use crate::command::tests::saved_vms::{MIB, begin, settle};
+use crate::command::{MigrationEvent, backed_up};
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{DiskBus, MigrationMethod, ObservedPhase, Power, VmSpec};
@@ -225,16 +225,16 @@ fn a_second_flush_can_allow_to_stop_vms() {
 }
 
 #[test]
-fn the_backup_of_a_vm_that_is_off_for_a_flush_is_refused_with_a_remedy() {
+fn the_backup_of_a_vm_that_is_off_for_a_flush_fails_if_it_starts() {
     let mut c = with_repository();
     c.running_as_made("a", "hv1");
     c.put(Object::Vm(crate::Vm { release: true, ..c.vm("a") }));
     c.sees("a", ObservedPhase::Stopped);
-    let refusal = c.run(back_up()).unwrap_err();
-    assert!(refusal.detail.starts_with("it is off"), "{refusal}");
-    c.ok(StopVm { name: name("a") });
-    c.sees("a", ObservedPhase::Stopped);
-    c.ok(back_up());
+    let task = begin(&mut c, back_up());
+    settle(&mut c, &task);
+    assert_eq!(backed_up(&c.world, &c.world.tasks[&task]), Ok(()));
+    c.ok(StartVm { name: name("a"), node: None });
+    assert!(backed_up(&c.world, &c.world.tasks[&task]).is_err());
 }
 
 #[test]
