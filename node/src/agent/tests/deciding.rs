@@ -323,7 +323,8 @@ fn the_nics_of_a_guest_are_changed_after_its_power_button_was_pressed() {
 async fn a_migration_that_does_not_end_is_a_fault_and_a_stop_ends_its_source() {
     let (mut vm, task) = on_its_way();
     vm.migration.as_mut().expect("it is on its way").phase = MigrationPhase::Transferring;
-    let (me, source) = (name("hv1"), guest(&vm, false, 1));
+    let me = name("hv1");
+    let source = guest(&vm, false, 1);
     let mut memory = VmMemory::default();
     memory.sending = Some((task, Sending::UnderWay));
     for (progress, is_fault) in [("1", false), ("2", false), ("3", false), ("3", false), ("3", true)] {
@@ -348,7 +349,8 @@ async fn a_migration_that_does_not_end_is_a_fault_and_a_stop_ends_its_source() {
 fn no_start_is_advised_for_a_guest_that_a_snapshot_has_paused() {
     let (mut vm, _) = on_its_way();
     vm.migration = None;
-    let (me, paused) = (name("hv1"), Guest { state: GuestState::Paused, ..guest(&vm, false, 1) });
+    let me = name("hv1");
+    let paused = Guest { state: GuestState::Paused, ..guest(&vm, false, 1) };
     let mut memory = VmMemory::default();
     for is_in_snapshot in [true, false] {
         decide(&vm, &DecisionInput { is_in_snapshot, ..input(&me, Some(&paused)) }, &mut memory);
