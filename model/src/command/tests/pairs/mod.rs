@@ -162,13 +162,8 @@ fn meet(
     let is_pinned = has_snapshots || is_shut_down || world.nodes.values().any(|node| !node.is_reachable());
     check_end(world, is_flushed && setting.is_local() && is_pinned);
     // A VM that is off can't follow its local disks, nor start on their node.
-    let is_grounded = |task: &Name| {
-        let message = &world.tasks[task].message;
-        let has_disks =
-            |node: &Name| node.as_str() == "hv1" || message.contains(&format!("is on node {node}"));
-        let mut nodes = world.nodes.keys().filter(|node| has_disks(node));
-        setting.is_local() && nodes.any(|node| message.contains(&format!("{node} is in maintenance")))
-    };
+    let is_grounded =
+        |task: &Name| world.tasks[task].message.contains("hv1 is in maintenance") && setting.is_local();
     let has_failed =
         |task: &Name| matches!(world.tasks[task].state, TaskState::Failed | TaskState::Cancelled);
     if let Some(task) = second_task.filter(has_failed) {

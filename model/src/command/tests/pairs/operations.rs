@@ -119,6 +119,11 @@ pub fn spec_of(vm: &str, pool: &Name) -> VmSpec {
     VmSpec { disks: vec![disk("root"), disk("data")], ..spec() }
 }
 
+/// The operations on nodes concern hv1. Without a home, local disks would go to an emptier node.
+fn spec_on_hv1(vm: &str) -> VmSpec {
+    VmSpec { home: Some(name("hv1")), ..spec_of(vm, &pool()) }
+}
+
 pub struct Operation {
     /// As the manual calls it. Variants of one command have the same name.
     pub name: &'static str,
@@ -347,7 +352,7 @@ fn import() -> Command {
     ImportVm(Box::new(ImportPlan {
         name: name("i"),
         uid: None,
-        spec: spec_of("i", &pool()),
+        spec: spec_on_hv1("i"),
         machine_type: String::new(),
         files: vec![(file, Some((name("i-root"), Import { raw: true, ..Import::default() })))],
         images: Vec::new(),
@@ -409,7 +414,7 @@ fn maintain(work: Work) -> Command {
 }
 
 fn restore(vm: &str, target: fn(RestoredVm) -> RestoreTarget, boot: Boot) -> Command {
-    let spec = spec_of(vm, &pool());
+    let spec = spec_on_hv1(vm);
     let volumes = spec.disks.iter().map(|disk| disk.volume.clone()).collect();
     restore_plan(name(vm), target(RestoredVm { spec, machine_type: String::new() }), volumes, boot)
 }
