@@ -1,10 +1,11 @@
-//! Work that waits because its pool in Ceph is full. Ceph holds back each write there without an error, and QEMU writes even to
-//! open an image for reading. So the host that waits has nothing to report.
+//! Work that waits because its pool in Ceph is full. Ceph holds back each write there without an error, so the host that waits
+//! has nothing to report. Reading needs no room, unless a running guest has the volume.
 //!
 //! The fault outlasts the lack of room by some seconds. So it explains a wait, but is no reason to refuse new work.
 
 use std::sync::Arc;
 
+use crate::backup::Work;
 use crate::fault::POOL_FULL;
 use crate::name::Name;
 use crate::rejection::Rejection;
@@ -21,14 +22,14 @@ pub fn subject(pool: &str) -> String {
     format!("pool/{pool}")
 }
 
-fn is_full(world: &World, pool: &Name) -> bool {
+pub(crate) fn is_full(world: &World, pool: &Name) -> bool {
     let Some(ceph) = world.ceph() else { return false };
     let name: Name = POOL_FULL.parse().expect("a name");
     ceph.pools.contains(pool)
         && world.faults.get(&name).is_some_and(|fault| fault.affected.contains_key(&subject(pool.as_str())))
 }
 
-/// For a download that has waited in vain for its first byte.
+/// For a download that has waited in vain for its first byte: the pool has filled up just then, or the host has an older version.
 pub fn require_readable(world: &World, volume: &Volume) -> Result<(), Rejection> {
     let pool = &volume.spec.pool;
     if !is_full(world, pool) {
@@ -52,9 +53,6 @@ fn blocking_pool<'w>(world: &'w World, task: &Task) -> Option<&'w Name> {
         return None;
     }
     let mut volumes: Vec<&Arc<Volume>> = world.volumes_of_task(&task.meta.name).collect();
-    let sources: Vec<&Arc<Volume>> =
-        volumes.iter().filter_map(|copy| world.volumes.get(&copy.pending_source()?.volume)).collect();
-    volumes.extend(sources);
     volumes.extend(task.kind.files().iter().filter_map(|file| world.volumes.get(&file.volume.as_ref()?.0)));
     match &task.subject {
         Subject::Volume { name, .. } => volumes.extend(world.volumes.get(name)),
@@ -65,9 +63,18 @@ fn blocking_pool<'w>(world: &'w World, task: &Task) -> Option<&'w Name> {
         }
         _ => {}
     }
-    // Only a running guest needs room to delete a snapshot: Ceph leaves that to the holder of the lock.
-    if matches!(task.kind, TaskKind::VolumeSnapshotDelete { .. } | TaskKind::VmSnapshotDelete { .. }) {
-        volumes.retain(|volume| world.running_user(volume).is_some());
-    }
+    volumes.retain(|volume| world.running_user(volume).is_some() || needs_room(task, volume));
     volumes.into_iter().map(|volume| &volume.spec.pool).find(|pool| is_full(world, pool))
+}
+
+/// For a volume without a running guest. With one, Ceph leaves the work to it, and the guest waits for its own writes.
+fn needs_room(task: &Task, volume: &Volume) -> bool {
+    let awaits_snapshot = volume.status.snapshots.iter().any(|one| !one.ready && !one.deleting);
+    match &task.kind {
+        TaskKind::VolumeSnapshotDelete { .. } | TaskKind::VmSnapshotDelete { .. } => false,
+        TaskKind::VolumeMove { pool } => *pool == volume.spec.pool,
+        TaskKind::VmExport { .. } => awaits_snapshot,
+        TaskKind::Backup(job) if matches!(job.work, Work::Create { .. }) => awaits_snapshot,
+        _ => true,
+    }
 }

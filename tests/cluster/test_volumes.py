@@ -397,7 +397,7 @@ def test_a_disk_that_moves_into_ceph_keeps_its_key(hosts: Cluster, pool: str) ->
 
 @in_ceph
 def test_a_new_pool_fills_up(hosts: Cluster, pool: str) -> None:
-    """No image was ever deleted in it. A removal frees its data, and what must wait says why."""
+    """No image was ever deleted in it. A removal frees its data, volumes can leave, and what must wait says why."""
 
     def images() -> set[str]:
         return set(hosts.ceph("rbd ls vms3").split())
@@ -415,9 +415,11 @@ def test_a_new_pool_fills_up(hosts: Cluster, pool: str) -> None:
     volume("remove a")
     assert images() == {uids["b"], uids["c"]}
 
-    refused("storage volume export c saved", "pool vms3 is full")
-    volume("move c vms --no-wait")
-    wait_for("the reason of the move", lambda: says("c", "pool vms3 is full"), every=1)
+    hosts.holds("c", "dense")
+    volume("move c vms")
+    wait_for("the end of the old data", lambda: images() == {uids["b"]}, every=1)
+    volume("add d 1M --pool vms3 --no-wait")
+    wait_for("the reason of the creation", lambda: says("d", "pool vms3 is full"), every=1)
     # As in a pool that was full before the upgrade.
     hosts.ceph("rados rm -p vms3 --force-full rbd_trash")
     volume("remove b --no-wait")
@@ -425,7 +427,8 @@ def test_a_new_pool_fills_up(hosts: Cluster, pool: str) -> None:
     assert uids["b"] in images()
 
     pvc("storage pool modify vms3 --quota none")
-    wait_for("the move and the removal", lambda: not images(), every=1)
+    created = volume("info d")["meta"]["uid"]
+    wait_for("the creation and the removal", lambda: images() == {created}, every=1)
     hosts.holds("c", "dense")
     hosts.empty(pool)
 

@@ -41,7 +41,7 @@ fn a_move_names_its_full_pool_until_there_is_room() {
     let mut c = cluster();
     fill(&mut c, "vms");
     c.ok(MoveVolume { name: name("root"), pool: name("other"), expected_revision: 0 });
-    assert!(names_the_pool(&c));
+    assert!(!names_the_pool(&c), "the volume is only read");
     fill(&mut c, "other");
     assert!(explained(&c.world, &c.last_task()).contains("pool other is full"));
     c.ok(ClearFault { name: name("ceph.pool-full") });
@@ -51,6 +51,7 @@ fn a_move_names_its_full_pool_until_there_is_room() {
 #[test]
 fn an_export_is_explained_only_by_its_own_pool() {
     let mut c = cluster();
+    c.running_as_made("a", "hv1");
     c.ok(ExportVm { name: name("a") });
     for (pool, is_blocked) in [("other", false), ("vms", true)] {
         fill(&mut c, pool);
@@ -58,6 +59,14 @@ fn an_export_is_explained_only_by_its_own_pool() {
         assert_eq!(found.iter().any(|one| one.text.contains(FULL)), is_blocked, "{found:?}");
         assert_eq!(require_readable(&c.world, &c.world.volumes[&name("root")]).is_err(), is_blocked);
     }
+}
+
+#[test]
+fn an_export_of_a_stopped_vm_needs_no_room() {
+    let mut c = cluster();
+    fill(&mut c, "vms");
+    c.ok(ExportVm { name: name("a") });
+    assert!(!names_the_pool(&c));
 }
 
 #[test]

@@ -19,6 +19,9 @@ use crate::ceph::CLIENT;
 use crate::storage::stream::{Allocation, Checkpoint, Device, Room, Source, Target};
 use crate::storage::{StorageError, Work};
 
+/// Debian's, for which `ceph-common` installs Ceph's modules.
+const PYTHON: &str = "/usr/bin/python3";
+
 impl RbdStorage {
     /// Includes what a clone shares with its parent.
     pub(super) async fn allocation(&self, image: &str, size: u64) -> Result<Allocation, StorageError> {
@@ -39,7 +42,12 @@ impl RbdStorage {
     }
 
     pub(super) async fn source(&self, image: &str) -> Result<Source, StorageError> {
-        let device = self.device(image, &["--read-only"]).await?;
+        let pools = self.access.client().pools().await.unwrap_or_default();
+        let server = match pools.get(self.pool.as_str()) {
+            Some(pool) if pool.is_full => self.full_pool_server(image),
+            _ => self.qemu_server(image, &["--read-only"]),
+        };
+        let device = self.device(server).await?;
         let allocation = self.allocation(image, device.size).await?;
         Ok(Source::new(device, Some(allocation)))
     }
@@ -52,9 +60,22 @@ impl RbdStorage {
         format!("rbd:{image}:id={user}:conf={config}:keyring={keyring}")
     }
 
-    async fn device(&self, image: &str, options: &[&str]) -> Result<Device, StorageError> {
-        let cmd = Cmd::new("qemu-nbd").args(["--format=raw", "--cache=none"]).args(options);
-        let cmd = cmd.arg(self.qemu_name(image));
+    fn qemu_server(&self, image: &str, options: &[&str]) -> Cmd {
+        Cmd::new("qemu-nbd").args(["--format=raw", "--cache=none"]).args(options).arg(self.qemu_name(image))
+    }
+
+    /// QEMU can't open an image in a full pool, not even to read it.
+    fn full_pool_server(&self, image: &str) -> Cmd {
+        Cmd::new(PYTHON)
+            .args(["-I", "-", image, "--id", self.access.user.as_str()])
+            .arg("--conf")
+            .arg(self.places.config())
+            .arg("--keyring")
+            .arg(self.places.keyring(CLIENT))
+            .stdin(include_str!("read_image.py"))
+    }
+
+    async fn device(&self, server: Cmd) -> Result<Device, StorageError> {
         let pool = self.clone();
         let fail = move |source: io::Error| match source.raw_os_error() {
             Some(libc::EIO | libc::EINVAL | libc::ENOSPC | libc::EPERM) => {
@@ -63,7 +84,7 @@ impl RbdStorage {
             // The server did not start, was killed, or was blocklisted.
             _ => pool.unusable(&source.to_string()),
         };
-        Device::served_by(|_| cmd, Arc::new(fail)).await
+        Device::served_by(|_| server, Arc::new(fail)).await
     }
 }
 
@@ -117,7 +138,7 @@ impl Target for RbdTarget {
             self.part = self.pool.new_part(self.volume).await?;
             self.pool.change("create", ["create", "--size", &format!("{capacity}B"), &self.part]).await?;
         }
-        let mut device = self.pool.device(&self.part, &[]).await?;
+        let mut device = self.pool.device(self.pool.qemu_server(&self.part, &[])).await?;
         // The first write takes the lock.
         let sector = device.read(0, 512).await?;
         device.write(0, sector).await?;

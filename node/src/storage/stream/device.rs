@@ -61,7 +61,7 @@ impl Device {
         Ok(Device { backend: Backend::File(Arc::new(file)), size, fail })
     }
 
-    /// `server` makes a `qemu-nbd` command that can create its socket in the given directory.
+    /// `server` makes a command like `qemu-nbd`, which takes `--socket` and can create its socket in the given directory.
     pub async fn served_by(server: impl FnOnce(&Path) -> Cmd, fail: Fail) -> Result<Self, StorageError> {
         let (nbd, size) = Nbd::start(server).await.map_err(&*fail)?;
         Ok(Device { backend: Backend::Nbd(nbd), size, fail })

@@ -148,7 +148,7 @@ async fn serve(cmd: Cmd, unused: CancellationToken) -> String {
     };
     tokio::select! {
         ended = cmd.run(WHOLE_VOLUME) => match ended {
-            Ok(_) => "qemu-nbd has exited".to_owned(),
+            Ok(_) => "the NBD server has exited".to_owned(),
             Err(error) => error.tail().lines().last().map_or_else(|| error.to_string(), str::to_owned),
         },
         () = overdue => String::new(),
