@@ -6,6 +6,7 @@ use super::snapshots::{Act, Request, request_all};
 use super::volume_checks::{is_of_task, is_quiet_until_start, require_quiet, task_snapshot};
 use super::worker;
 use crate::command::draft::Draft;
+use crate::full_pool;
 use crate::name::Name;
 use crate::rejection::Rejection;
 use crate::vm::Vm;
@@ -25,9 +26,10 @@ pub(in crate::command) fn take(
     if is_backup && is_quiet_until_start(world, vm) {
         return Ok(None);
     }
-    // It becomes the base of the next backup.
+    // It becomes the base of the next backup. A full pool would hold it back, and the backup with it.
+    let takes_base = |pool: &Name| world.keeps_bases(pool) && !full_pool::is_full(world, pool);
     let is_base =
-        is_backup && !volumes.is_empty() && volumes.iter().all(|volume| world.keeps_bases(&volume.spec.pool));
+        is_backup && !volumes.is_empty() && volumes.iter().all(|volume| takes_base(&volume.spec.pool));
     if !is_base && volumes.iter().all(|volume| require_quiet(world, volume).is_ok()) {
         return Ok(None);
     }

@@ -1,6 +1,9 @@
 //! Work in a pool of Ceph that is full.
 
+use super::backups::with_repository;
 use super::ceph::own;
+use super::saved_vms::begin;
+use crate::command::BackupCommand;
 use crate::command::Command::*;
 use crate::full_pool::{explained, require_readable, subject};
 use crate::testing::{Cluster, disk, name, spec};
@@ -67,6 +70,25 @@ fn an_export_of_a_stopped_vm_needs_no_room() {
     fill(&mut c, "vms");
     c.ok(ExportVm { name: name("a") });
     assert!(!names_the_pool(&c));
+}
+
+#[test]
+fn a_stopped_vm_in_a_full_pool_is_backed_up_without_a_snapshot() {
+    for is_full in [false, true] {
+        let mut c = with_repository();
+        c.ok(SetCeph(Box::new(own("hv1"))));
+        c.ok(AddCephPool { name: name("vms") });
+        let disks = vec![Disk { pool: Some(name("vms")), ..disk("system", 1 << 30) }];
+        c.ok(CreateVm { name: name("b"), spec: VmSpec { disks, ..spec() } });
+        c.work_volumes();
+        if is_full {
+            fill(&mut c, "vms");
+        }
+        let back_up = BackupCommand::BackUpVm { name: name("b"), repository: name("vault"), plan: None };
+        begin(&mut c, back_up.into());
+        assert_eq!(c.world.volumes[&name("system")].status.snapshots.is_empty(), is_full);
+        assert!(!names_the_pool(&c));
+    }
 }
 
 #[test]
