@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
+use pvc_model::network::nftables::Family;
 use serde::Deserialize;
 
 use super::Leaver;
@@ -17,7 +18,6 @@ const LIMIT: Duration = Duration::from_secs(30);
 const KINDS: [&str; 3] = ["vxlan", "vlan", "vmbr"];
 /// Names that PVC gives to bridges of the administrator.
 const NAMES: [&str; 3] = ["brupstream", "brcluster", "brstorage"];
-const TABLES: [&str; 3] = ["inet pvc", "bridge pvc", "ip pvc-ways"];
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -60,8 +60,9 @@ fn of_links(links: &[Link]) -> Work {
 
 /// `tables` is the output of `nft list tables`.
 fn of_tables(tables: &str) -> Work {
-    let there = |table: &&str| tables.lines().any(|line| line.trim() == format!("table {table}"));
-    TABLES.into_iter().filter(there).map(|table| words(&format!("nft delete table {table}"))).collect()
+    let there = |table: &String| tables.lines().any(|line| line.trim() == format!("table {table}"));
+    let own = Family::ALL.into_iter().map(Family::qualified_table);
+    own.filter(there).map(|table| words(&format!("nft delete table {table}"))).collect()
 }
 
 /// `record` is the daemon's note of addresses that it has added, one on each line: ADDRESS DEVICE. A single address may

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::nftables::Family;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hook {
     /// Packets that leave or enter a client network.
@@ -21,7 +23,7 @@ pub fn tables(listing: &str) -> Vec<Table<'_>> {
     let mut found = Vec::new();
     for line in listing.lines() {
         if let ["table", family @ ("ip" | "ip6" | "inet"), name, ..] = Vec::from_iter(line.split(' '))[..]
-            && ![("inet", "pvc"), ("ip", "pvc-ways")].contains(&(family, name))
+            && !Family::ALL.iter().any(|own| own.as_str() == family && own.table() == name)
         {
             found.push(Table { family, name });
         }

@@ -18,6 +18,7 @@ pub mod foreign;
 pub mod host;
 pub mod lease;
 pub mod names;
+pub mod nftables;
 pub mod probe;
 pub mod relief;
 pub mod translation;
