@@ -125,6 +125,9 @@ pub const APPLIED_DEVICES: u32 = 4;
 /// From this level on, nodes report that a guest is paused, and a VM records the request to resume it.
 pub const RESUME_REQUESTS: u32 = 4;
 
+/// From this level on, nodes report that they have powered a guest off after its grace period.
+pub const FORCED_OFF: u32 = 4;
+
 /// From this level on, each instance ID of cloud-init has its own result.
 pub const RESEED_RESULTS: u32 = 4;
 

@@ -229,6 +229,7 @@ impl Cluster {
             removed_disks: Default::default(),
             applied_devices: 0,
             paused: false,
+            forced_off: false,
             start_refused: false,
         };
         let report = VmReport { observed: Some(observed), ..VmReport::new(vm.uid()) };

@@ -158,6 +158,7 @@ pub fn report_of(vm: &Vm, phase: ObservedPhase, reason: &str) -> VmReport {
         removed_disks: Default::default(),
         applied_devices: 0,
         paused: false,
+        forced_off: false,
         start_refused: false,
     };
     VmReport { observed: Some(observed), ..VmReport::new(vm.uid()) }

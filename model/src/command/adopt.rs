@@ -319,6 +319,7 @@ pub(super) fn settle(world: &World, context: &mut Context) -> Changes {
             removed_disks: BTreeSet::new(),
             applied_devices: 0,
             paused: false,
+            forced_off: false,
             start_refused: false,
         });
         match known {

@@ -168,6 +168,7 @@ fn end_at_target(draft: &mut Draft<'_>, vm: &Vm, cost: &str) {
         restarts: 0,
         applied_devices: before.as_ref().map_or(0, |seen| seen.applied_devices),
         paused: false,
+        forced_off: false,
         since: before
             .filter(|seen| seen.phase == ObservedPhase::Running)
             .map_or(draft.context.now, |seen| seen.since),

@@ -145,6 +145,7 @@ fn mark_orphaned(draft: &mut Draft<'_>, vm: &Vm) {
         removed_disks: BTreeSet::new(),
         applied_devices: 0,
         paused: false,
+        forced_off: false,
         start_refused: false,
     });
     snapshots::give_up_live(draft, &vm, &reason);

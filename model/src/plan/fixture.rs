@@ -241,6 +241,7 @@ pub fn placed(
         removed_disks: Default::default(),
         applied_devices: 0,
         paused: false,
+        forced_off: false,
         start_refused: false,
     };
     vm::Vm {

@@ -75,6 +75,8 @@ pub struct Observed {
     pub applied_devices: u64,
     /// The guest is on, but its CPUs stand still. `reason` says why.
     pub paused: bool,
+    /// The shutdown or restart of `seen_intent` has used up its grace period, so the node has powered the guest off.
+    pub forced_off: bool,
 }
 
 /// A disk that was removed from the spec while the VM ran. The guest may still write to it, so the volume stays in use.

@@ -111,6 +111,8 @@ pub struct VmMemory {
     /// That of the lease under which the guest was last seen running.
     pub lease_life: u64,
     pub going_off: Option<GoingOff>,
+    /// The `intent` whose grace period the guest has used up.
+    pub forced_off_intent: Option<u64>,
     pub sending: Option<(Name, Sending)>,
     transfer: Option<Transfer>,
     /// The guest was already `PausedByMigration` before its transfer, so that says nothing about this one.
@@ -168,6 +170,10 @@ impl VmMemory {
         self.last_failure.clear();
         self.running_since = None;
         self.stalled = None;
+        self.forced_off_intent = vm
+            .current_observation()
+            .filter(|seen| first_look && seen.forced_off)
+            .map(|seen| seen.seen_intent);
         let said = vm.current_observation().filter(|o| first_look && o.boot_generation == vm.boot_generation);
         if let Some(said) = said {
             self.restarts = said.restarts;

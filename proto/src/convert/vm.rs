@@ -117,6 +117,7 @@ impl From<&Observed> for v1::Observed {
             start_refused: observed.start_refused,
             applied_devices: observed.applied_devices,
             paused: observed.paused,
+            forced_off: observed.forced_off,
             since: Some(wire_time(observed.since)),
             spec_generation: observed.spec_generation,
             removed_disks: observed.removed_disks.iter().map(Uid::to_string).collect(),
@@ -161,6 +162,7 @@ pub fn observed(at: &FieldPath<'_>, wire: &v1::Observed) -> Result<Observed, Rej
         start_refused: wire.start_refused,
         applied_devices: wire.applied_devices,
         paused: wire.paused,
+        forced_off: wire.forced_off,
         since: wire.since.as_ref().map_or(Ok(Timestamp(0)), |since| at.field("since").time(Some(since)))?,
         removed_disks: each(&wire.removed_disks, |i, uid| at.item("removed_disks", i).uid(uid))?,
     })

@@ -202,6 +202,7 @@ prop_compose! {
             start_refused: restarts % 2 == 1,
             applied_devices: epoch ^ seen_intent,
             paused: epoch > seen_intent,
+            forced_off: epoch > boot_generation,
         }
     }
 }

@@ -94,6 +94,7 @@ fn vm() {
         removed_disks: BTreeSet::new(),
         applied_devices: 0,
         paused: false,
+        forced_off: false,
         start_refused: false,
     };
     let migration = Migration {

@@ -76,6 +76,7 @@ fn world() -> World {
         removed_disks: Default::default(),
         applied_devices: 0,
         paused: false,
+        forced_off: false,
         start_refused: false,
     };
     let placement = Some(Placement { node: name("hv1"), epoch: 1 });

@@ -1,9 +1,11 @@
 use crate::command::Command::{self, *};
+use crate::command::VmReport;
 use crate::phase::{VmPhase, vm_phase};
+use crate::task::TaskKind;
 use crate::task::TaskState::{Cancelled, Failed as TaskFailed, Running as TaskRunning, Succeeded};
 use crate::testing::{Cluster, name};
 use crate::vm::ObservedPhase::*;
-use crate::vm::Power;
+use crate::vm::{Observed, ObservedPhase, Power};
 
 fn cluster() -> Cluster {
     Cluster::of(&["hv1", "hv2"])
@@ -21,22 +23,48 @@ fn phase(cluster: &Cluster, vm: &str) -> VmPhase {
     vm_phase(&cluster.world, &cluster.vm(vm)).0
 }
 
+/// The node reports the phase for the newest request. Returns the message of the task, which has succeeded.
+fn ends(cluster: &mut Cluster, phase: ObservedPhase, forced_off: bool) -> String {
+    let vm = cluster.vm("a");
+    let observed = Observed {
+        phase,
+        forced_off,
+        seen_intent: vm.intent,
+        boot_generation: vm.boot_generation,
+        ..vm.observed.clone().unwrap()
+    };
+    let report = VmReport { observed: Some(observed), ..VmReport::new(vm.uid()) };
+    cluster.ok(Report { node: name("hv1"), session: 1, vms: vec![report], volumes: vec![], facts: None });
+    let task = &cluster.world.tasks[vm.task.as_ref().unwrap()];
+    assert_eq!(task.state, Succeeded);
+    task.message.clone()
+}
+
 #[test]
-fn a_shutdown_and_a_restart_say_that_the_guest_may_have_been_powered_off() {
-    let forced = "no shutdown was reported within 180 s, so the guest may have been powered off";
+fn a_shutdown_and_a_restart_say_that_the_node_has_powered_the_guest_off() {
+    let forced = "the guest did not shut down within 180 s, so it was powered off";
     let restart = RestartVm { name: name("a"), grace_seconds: 0 };
     for (command, end) in [(shutdown("a"), Stopped), (restart, Running)] {
-        for (millis, message) in [(179_000, ""), (180_100, forced)] {
+        for (forced_off, message) in [(false, ""), (true, forced)] {
             let mut cluster = cluster();
             cluster.running("a", "hv1");
             cluster.ok(command.clone());
-            let task = cluster.vm("a").task.unwrap();
-            cluster.now += millis;
-            cluster.sees("a", end);
-            assert_eq!(cluster.world.tasks[&task].state, Succeeded);
-            assert_eq!(cluster.world.tasks[&task].message, message);
+            cluster.now += 200_000;
+            assert_eq!(ends(&mut cluster, end, forced_off), message);
         }
     }
+}
+
+#[test]
+fn disabling_a_vm_that_is_off_names_no_earlier_power_off() {
+    let mut cluster = cluster();
+    cluster.running("a", "hv1");
+    cluster.ok(shutdown("a"));
+    ends(&mut cluster, Stopped, true);
+    cluster.now += 1000;
+    cluster.ok(DisableVm { name: name("a"), grace_seconds: 0, force: false });
+    let task = cluster.world.tasks.values().find(|task| matches!(task.kind, TaskKind::VmDisable)).unwrap();
+    assert_eq!(task.message, "");
 }
 
 #[test]

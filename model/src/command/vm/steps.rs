@@ -10,7 +10,6 @@ use crate::command::storage::worker::give_worker;
 use crate::name::Name;
 use crate::phase::{VmPhase, vm_phase};
 use crate::task::{Task, TaskKind, TaskState};
-use crate::time::Timestamp;
 use crate::vm::{MigrationMethod, MigrationPhase, ObservedPhase, Power, Vm, Waiting};
 use crate::volume::VolumePhase;
 use crate::{plan, storage};
@@ -144,10 +143,7 @@ fn resume(draft: &mut Draft<'_>, task: &Task, why: &str) {
 fn restart(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     let name = &task.meta.name;
     match boot(draft, vm) {
-        Boot::Running => {
-            let off = if task.stage == 0 { draft.context.now } else { task.stage_since };
-            draft.end_task(name, TaskState::Succeeded, forced_power_off(task, vm, off));
-        }
+        Boot::Running => draft.end_task(name, TaskState::Succeeded, forced_power_off(task, vm)),
         Boot::Failed(reason) => draft.end_task(name, TaskState::Failed, reason),
         Boot::Waiting(why) => {
             let old_guest_on = vm.current_observation().is_some_and(|o| {
@@ -159,21 +155,18 @@ fn restart(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     }
 }
 
-/// Empty if the guest's end, of which the leader has learned at `off`, was within its grace period. Nodes report neither how nor
-/// when it ended, and a report may be late.
-fn forced_power_off(task: &Task, vm: &Vm, off: Timestamp) -> String {
-    let grace = u64::from(vm.off_grace_seconds);
-    if grace == 0 || off < task.started.plus_seconds(grace) {
+/// Empty if the guest has shut down in time, or was off before the task.
+fn forced_power_off(task: &Task, vm: &Vm) -> String {
+    if !vm.current_observation().is_some_and(|seen| seen.forced_off && seen.since >= task.started) {
         return String::new();
     }
-    format!("no shutdown was reported within {grace} s, so the guest may have been powered off")
+    format!("the guest did not shut down within {} s, so it was powered off", vm.off_grace_seconds)
 }
 
 fn go_off(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     let name = &task.meta.name;
     if vm.is_proven_off() {
-        let message = forced_power_off(task, vm, draft.context.now);
-        return draft.end_task(name, TaskState::Succeeded, message);
+        return draft.end_task(name, TaskState::Succeeded, forced_power_off(task, vm));
     }
     if task.cancel_requested {
         let mut vm = vm.clone();

@@ -417,7 +417,10 @@ fn go_off(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mu
             memory.going_off = Some(GoingOff { intent: vm.intent, since: input.now, pressed: input.now });
             (Action::PowerButton, input.now)
         }
-        Some(going) if input.now.duration_since(going.since) >= grace => (Action::PowerOff, going.since),
+        Some(going) if input.now.duration_since(going.since) >= grace => {
+            memory.forced_off_intent = Some(vm.intent);
+            (Action::PowerOff, going.since)
+        }
         Some(going) if input.now.duration_since(going.pressed) >= PRESS_AGAIN => {
             memory.going_off = Some(GoingOff { pressed: input.now, ..going });
             (Action::PowerButton, going.since)
@@ -475,5 +478,7 @@ fn observation(
         removed_disks: memory.changes.removed(vm),
         applied_devices: 0,
         paused: false,
+        // An older leader would drop it, and get the same report for ever.
+        forced_off: memory.forced_off_intent == Some(vm.intent) && input.level >= feature::FORCED_OFF,
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pvc_model::command::Command::*;
 use pvc_model::command::{MigrationEvent, VmReport};
-use pvc_model::feature::{OURS, RESUME_REQUESTS};
+use pvc_model::feature::{FORCED_OFF, OURS, RESUME_REQUESTS};
 use pvc_model::node::NodeFacts;
 use pvc_model::vm::{MigrationPhase, Observed, ObservedPhase, Placement};
 use pvc_model::{Name, Timestamp, Vm};
@@ -42,6 +42,7 @@ fn on_its_way() -> (Vm, Name) {
         removed_disks: Default::default(),
         applied_devices: 0,
         paused: false,
+        forced_off: false,
         start_refused: false,
     };
     let report = VmReport { observed: Some(seen), ..VmReport::new(vm.uid()) };
@@ -142,6 +143,34 @@ fn a_guest_that_is_gone_when_the_lease_is_back_was_stopped_by_the_guard() {
         decide(&vm, &DecisionInput { guarded: true, ..input(&node, Some(&running)) }, &mut memory);
         let gone = DecisionInput { guarded: true, lease_life, ..input(&node, None) };
         assert_eq!(decide(&vm, &gone, &mut memory).observed.expect("it is reported").restarts, crashes);
+    }
+}
+
+#[test]
+fn a_power_off_after_the_grace_period_is_reported_until_the_next_request() {
+    let node = name("hv1");
+    for (seconds, level, expected) in
+        [(29, FORCED_OFF, false), (31, FORCED_OFF, true), (31, FORCED_OFF - 1, false)]
+    {
+        let (mut vm, _) = on_its_way();
+        let running = guest(&vm, false, 1);
+        vm.migration = None;
+        vm.desired = pvc_model::vm::Power::Off;
+        vm.off_grace_seconds = 30;
+        let mut memory = VmMemory::default();
+        let first = input(&node, Some(&running));
+        decide(&vm, &first, &mut memory);
+        let now = first.now + Duration::from_secs(seconds);
+        decide(&vm, &DecisionInput { now, ..input(&node, Some(&running)) }, &mut memory);
+        let gone = DecisionInput { now, level, ..input(&node, None) };
+        let seen = decide(&vm, &gone, &mut memory).observed.expect("it is reported");
+        assert_eq!(seen.forced_off, expected);
+
+        vm.observed = Some(seen);
+        let after_restart = decide(&vm, &gone, &mut VmMemory::default());
+        assert_eq!(after_restart.observed, vm.observed);
+        vm.intent += 1;
+        assert!(!decide(&vm, &gone, &mut memory).observed.expect("it is reported").forced_off);
     }
 }
 

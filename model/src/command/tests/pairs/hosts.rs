@@ -114,6 +114,7 @@ fn guest(world: &World, vm: &Vm) -> Option<Command> {
         removed_disks: vm.leaving_disks.iter().map(|disk| disk.removal).collect(),
         applied_devices: 0,
         paused: false,
+        forced_off: false,
     };
     let mut vm_report = VmReport::new(vm.uid());
     let moving = vm.disk_move.as_ref().filter(|moving| moving.phase != DiskMovePhase::Preparing);
