@@ -67,6 +67,8 @@ pub struct NodeStatus {
     pub member_id: u64,
     /// Counts the starts of its pvcd. Reports from an older session are refused.
     pub session: u64,
+    /// When that session was opened. None: unknown.
+    pub session_began: Option<Timestamp>,
     /// host:port of its pvcd. Set when the node joins.
     pub address: String,
     /// The node's report about itself.

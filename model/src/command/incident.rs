@@ -99,7 +99,10 @@ fn note_sign(draft: &mut Draft<'_>, before: &World, node: &Node, sign: Sign) {
         began,
         before.vms_placed_on(name).map(AsRef::as_ref),
     );
-    put(draft, Incident { host_restarted: sign == Sign::Boot, session: node.status.session, ..incident });
+    // A new pvcd opens its session before its first heartbeat, so the node may be missed in between.
+    let is_new_session = node.status.session_began.is_some_and(|time| (began..=now).contains(&time));
+    let session = node.status.session.saturating_sub(u64::from(is_new_session));
+    put(draft, Incident { host_restarted: sign == Sign::Boot, session, ..incident });
 }
 
 fn new<'v>(

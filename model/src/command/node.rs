@@ -169,6 +169,7 @@ pub(super) fn new_node(
             since: draft.context.now,
             member_id,
             session: 0,
+            session_began: None,
             address: address.to_string(),
             facts: NodeFacts::default(),
             fence: None,

@@ -109,6 +109,7 @@ pub(super) fn report(
             // The node's statements about its guard belong to the previous session. Its host may have been
             // off since then.
             guard::forget(&mut new);
+            new.status.session_began = Some(draft.context.now);
         }
         new.status.session = session;
         new.status.facts = facts.clone();

@@ -172,6 +172,7 @@ pub fn node(node_name: &Name, usable_mib: u64, words: &[&str]) -> Node {
             since: Timestamp(1_000),
             member_id: 0,
             session: 1,
+            session_began: None,
             address: String::new(),
             facts,
             fence: words.contains(&"returned").then(|| fence(FencePhase::Returned)),

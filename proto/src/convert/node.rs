@@ -10,6 +10,7 @@ use pvc_model::node::{NetworkHealth, NodeFacts, NodeRole, NodeSpec, NodeStatus, 
 use pvc_model::storage::{PoolState, StorageHealth};
 use pvc_model::{Name, Node, Rejection, World};
 
+use super::backup::optional_time;
 use super::ceph::ceph_facts;
 use super::cluster_test::{test_results, wire_test_result};
 use super::fence::{fence, on_return};
@@ -103,6 +104,7 @@ impl From<&NodeStatus> for v1::NodeStatus {
             address: status.address.clone(),
             member_id: status.member_id,
             session: status.session,
+            session_start_time: status.session_began.map(wire_time),
             fence: status.fence.as_ref().map(Into::into),
             fences: status.fences,
             fence_proven_time: status.fence_proven.map(wire_time),
@@ -323,6 +325,10 @@ impl TryFrom<&v1::Node> for Node {
             since: at.field("since").time(status.since.as_ref())?,
             member_id: status.member_id,
             session: status.session,
+            session_began: optional_time(
+                &at.field("session_start_time"),
+                status.session_start_time.as_ref(),
+            )?,
             address: status.address.clone(),
             facts: node_facts(status),
             held_volumes: status
@@ -332,11 +338,7 @@ impl TryFrom<&v1::Node> for Node {
                 .collect(),
             fence: status.fence.as_ref().map(|wire| fence(&at.field("fence"), wire)).transpose()?,
             fences: status.fences,
-            fence_proven: status
-                .fence_proven_time
-                .as_ref()
-                .map(|time| at.field("fence_proven_time").time(Some(time)))
-                .transpose()?,
+            fence_proven: optional_time(&at.field("fence_proven_time"), status.fence_proven_time.as_ref())?,
             guard: status.guard.as_ref().map(|wire| guard(&at.field("guard"), wire)).transpose()?,
             guard_words: status.guard_words,
             leaving: status.leaving.as_ref().map(|wire| leaving(&at.field("leaving"), wire)).transpose()?,

@@ -163,6 +163,7 @@ prop_compose! {
             since,
             member_id,
             session,
+            session_began: (session % 2 == 1).then_some(since),
             address,
             facts,
             fence,

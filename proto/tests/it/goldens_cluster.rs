@@ -32,6 +32,7 @@ fn node() {
         held_volumes: Default::default(),
         test_results: [].into(),
         session: 9,
+        session_began: None,
         address: "10.0.0.1:7443".into(),
         facts: NodeFacts {
             ceph: Default::default(),

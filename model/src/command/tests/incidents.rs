@@ -169,6 +169,20 @@ fn a_node_that_returns_unfenced_has_a_cause() {
 }
 
 #[test]
+fn a_pvcd_that_opens_its_session_just_before_it_is_missed_was_restarted() {
+    for (millis, cause) in [(100, "its pvcd was restarted"), (10_000, "its network was interrupted")] {
+        let mut cluster = cluster();
+        let facts = Some(cluster.world.nodes[&name("hv2")].status.facts.clone());
+        cluster.ok(Report { node: name("hv2"), session: 2, vms: vec![], volumes: vec![], facts });
+        cluster.now += millis;
+        cluster.unreachable("hv2");
+        is_back(&mut cluster);
+        let incident = after(&mut cluster, 1);
+        assert!(incident.cause.starts_with(cause), "{incident:?}");
+    }
+}
+
+#[test]
 fn the_events_of_a_vm_name_the_power_cut_of_its_host() {
     let mut c = cluster();
     let uid = c.vm("a").uid();
