@@ -45,7 +45,7 @@ pub struct Repository {
     /// See [`crate::inventory`].
     pub writes_receipts: bool,
     pub read_only: bool,
-    /// What the last verification has found: paths of files, and IDs of backups.
+    /// What the last verification has found: paths of damaged or denied files, and IDs of damaged backups.
     pub damaged_files: Arc<HashSet<String>>,
     pub damaged_backups: Arc<HashSet<String>>,
     /// Has the index and the catalog between jobs.

@@ -1,8 +1,7 @@
 //! Finds damaged files, and the backups that need what is lost.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
-use std::path::Path;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use pvc_model::backup::DAMAGE_MAX;
 use pvc_model::written::{counted, show_bytes};
@@ -15,13 +14,13 @@ use crate::index::{Index, Pack};
 use crate::lock::Lock;
 use crate::opening::OpeningDamage;
 use crate::repository::{Content, Repository};
-use crate::store::{INDEXES, PACKS, SNAPSHOTS, id_at, path};
+use crate::store::{INDEXES, PACKS, SNAPSHOTS, path};
 use crate::walk::{Roots, Walk};
 use crate::{Channel, Error, Result, repair, window};
 
 const READS_AT_ONCE: usize = 2;
 
-/// Files that are corrupt, unreadable or denied, and packs that are missing.
+/// Files that are corrupt or unreadable, and packs that are missing. All but `packs` include the denied ones.
 #[derive(Default)]
 pub struct DamagedFiles {
     pub packs: HashSet<Id>,
@@ -53,27 +52,20 @@ pub struct Findings {
 
 impl Findings {
     pub fn has_damage(&self) -> bool {
-        !self.files.paths().is_empty() || !self.backups.is_empty()
+        !self.files.paths().is_empty() || !self.backups.is_empty() || !self.denials.is_empty()
     }
 
     pub fn into_result(mut self, mut summary: String) -> JobResult {
         let mut paths = self.files.paths();
-        let denied: HashSet<&str> = self.denials.iter().map(|denial| denial.file.as_str()).collect();
-        let damaged = paths.iter().filter(|file| !denied.contains(file.as_str())).count();
+        let denied: BTreeSet<&str> = self.denials.iter().map(|denial| denial.file.as_str()).collect();
+        paths.retain(|file| !denied.contains(file.as_str()));
         if let Some(denial) = self.denials.first() {
             summary = format!("access denied: {}; {denial}; {summary}", counted(denied.len(), "file"));
         }
-        if damaged + self.backups.len() > 0 {
+        if paths.len() + self.backups.len() > 0 {
             let backups = counted(self.backups.len(), "backup");
-            summary = format!("damaged: {} and {backups}; {summary}", counted(damaged, "file"));
+            summary = format!("damaged: {} and {backups}; {summary}", counted(paths.len(), "file"));
         }
-        // The name of a snapshot file would mark its backup as damaged.
-        for file in
-            paths.iter_mut().filter(|file| file.starts_with(SNAPSHOTS) && denied.contains(file.as_str()))
-        {
-            SNAPSHOTS.clone_into(file);
-        }
-        paths.dedup();
         if self.files.opening.has_other_password() {
             summary += "; its password was changed, so remove the repository and add it with the new one";
         }
@@ -83,6 +75,7 @@ impl Findings {
             summary,
             stored_bytes: self.stored_bytes,
             damaged_files: paths,
+            denied_files: denied.into_iter().take(DAMAGE_MAX).map(str::to_owned).collect(),
             damaged_backups: self.backups,
             ..JobResult::default()
         }
@@ -178,7 +171,6 @@ pub fn examine(
     }
     index.distrusted.clone_from(&damaged);
     let mut backups = damaged_backups(&roots, &index, &mut denials)?;
-    damaged.extend(denials.iter().filter_map(|denial| id_at(PACKS, Path::new(&denial.file))));
     let mut opening = OpeningDamage::find(repository)?;
     denials.append(&mut opening.denials);
     backups.sort_by_key(|backup| Reverse((backup.time.map(|time| (time.seconds, time.nanos)), &backup.id)));
@@ -291,8 +283,8 @@ mod tests {
         };
         let mut channel = Channel { input: &mut std::iter::empty(), output: &mut |_| Ok(()) };
         let found = examine(&repository, &|_| true, &mut channel).unwrap();
-        assert_eq!(found.files.packs, HashSet::from([id_of(b"pack")]));
-        let summary = found.into_result(String::new()).summary;
+        let JobResult { summary, denied_files, .. } = found.into_result(String::new());
+        assert_eq!(denied_files, [path(PACKS, id_of(b"pack"))]);
         assert!(
             summary.contains("access denied: 1 file") && summary.contains("InvalidObjectState"),
             "{summary}"

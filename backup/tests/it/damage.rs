@@ -463,10 +463,9 @@ fn no_new_backup_relies_on_a_denied_pack_and_no_old_one_counts_as_damaged() {
                 panic!("no findings")
             };
             assert!(found.summary.starts_with("access denied"), "{}", found.summary);
-            assert!(
-                found.damaged_backups.is_empty()
-                    && found.damaged_files.iter().all(|file| !file.ends_with(&old))
-            );
+            assert!(found.damaged_backups.is_empty() && found.damaged_files.is_empty(), "{found:?}");
+            let has_snapshot = found.denied_files.contains(&format!("snapshots/{old}"));
+            assert_eq!(has_snapshot, folders.contains(&"snapshots"));
             vault.note(&found);
         }
         let job = FetchJob { backup: vault.store(&disk, ""), size_bytes: MIB, ..Default::default() };
@@ -474,7 +473,8 @@ fn no_new_backup_relies_on_a_denied_pack_and_no_old_one_counts_as_damaged() {
         assert!(matches!(fetched, Some(Output::Result(_))), "{folders:?}: {fetched:?}");
 
         set_mode(0o600);
-        assert_eq!(vault.verify(false).damaged_files, [""; 0]);
+        let found = vault.verify(false);
+        assert!(found.damaged_files.is_empty() && found.denied_files.is_empty(), "{found:?}");
         vault.has(&old, &disk);
     }
 }
@@ -503,7 +503,7 @@ fn a_damaged_backup_stays_damaged_while_its_pack_is_denied() {
     let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: false });
     let Some(Output::Result(found)) = vault.run_unprivileged(verify) else { panic!("no findings") };
     assert_eq!(found.damaged_backups.len(), 1);
-    assert_eq!(found.damaged_files, before.damaged_files);
+    assert_eq!(found.denied_files, before.damaged_files);
 }
 
 #[test]

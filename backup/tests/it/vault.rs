@@ -271,7 +271,7 @@ impl Vault {
 
     /// Later jobs get these findings, as the cluster would give them.
     pub fn note(&mut self, found: &JobResult) {
-        self.access.damaged_files.clone_from(&found.damaged_files);
+        self.access.damaged_files = [&found.damaged_files[..], &found.denied_files[..]].concat();
         self.access.damaged_backups = found.damaged_backups.iter().map(|backup| backup.id.clone()).collect();
     }
 

@@ -36,6 +36,7 @@ fn state(repository: &Repository) -> (&'static str, Tone) {
         {
             ("damaged", Tone::Bad)
         }
+        (_, status) if !status.denied_files.is_empty() => ("access-denied", Tone::Bad),
         (_, status) if !status.key_saved => ("key-unsaved", Tone::Busy),
         (spec, _) if spec.read_only => ("read-only", Tone::Good),
         _ => ("ready", Tone::Good),
@@ -98,6 +99,7 @@ pub fn page(repository: &Repository, colour: bool) -> String {
         .section("Dated in the future", &future)
         .section("Damaged backups", &damaged)
         .section("Damaged files", &status.damaged_files)
+        .section("Denied files", &status.denied_files)
         .row("Revision", meta.revision.to_string())
         .row("Created", time(meta.create_time.as_ref()))
         .finish()

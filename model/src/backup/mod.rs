@@ -37,7 +37,7 @@ use crate::world::World;
 
 pub const REPOSITORIES_MAX: usize = 16;
 pub const PLANS_MAX: usize = 64;
-/// How many damaged files, and how many backups of each kind, a repository's status lists.
+/// How many files, and how many backups, of each kind a repository's status lists.
 pub const DAMAGE_MAX: usize = 1000;
 pub const VERIFY_DAYS_DEFAULT: u32 = 30;
 /// The beginning of the path of a backup's snapshot file.
@@ -112,7 +112,9 @@ impl RepositoryStatus {
     /// The backup was removed.
     pub fn forget(&mut self, backup: &str) {
         self.damage.backups.retain(|(id, _)| id != backup);
-        self.damage.files.retain(|file| file.strip_prefix(SNAPSHOT_FOLDER) != Some(backup));
+        for files in [&mut self.damage.files, &mut self.damage.denied_files] {
+            files.retain(|file| file.strip_prefix(SNAPSHOT_FOLDER) != Some(backup));
+        }
         self.inventory.missing.retain(|missing| missing.id != backup);
         self.inventory.future.retain(|(id, _)| id != backup);
         for runs in self.maintenance.values_mut() {
@@ -141,6 +143,8 @@ pub struct MissingBackup {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Damage {
     pub files: Vec<String>,
+    /// Access to them is denied. They may be intact, so they make no backup damaged.
+    pub denied_files: Vec<String>,
     /// Each with its ID and its subject.
     pub backups: Vec<(String, String)>,
 }
@@ -150,8 +154,13 @@ impl Damage {
         self.files.iter().map(String::as_str).filter(|file| file.starts_with(PACK_FOLDER))
     }
 
+    /// No new backup may rely on these.
+    pub fn distrusted_files(&self) -> impl Iterator<Item = &String> {
+        self.files.iter().chain(&self.denied_files)
+    }
+
     pub fn is_empty(&self) -> bool {
-        self.files.is_empty() && self.backups.is_empty()
+        self.files.is_empty() && self.denied_files.is_empty() && self.backups.is_empty()
     }
 
     pub fn has(&self, backup: &str) -> bool {

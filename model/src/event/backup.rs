@@ -18,12 +18,16 @@ pub(super) fn repository_events(old: Option<&Repository>, new: &Repository) -> V
         counted(now.damage.files.len(), "damaged file"),
         counted(now.damage.backups.len(), "damaged backup")
     );
+    let is_damage_changed =
+        before.damage.files != now.damage.files || before.damage.backups != now.damage.backups;
+    let denied = counted(now.damage.denied_files.len(), "denied file");
     let missing = counted(now.inventory.missing.len(), "missing backup");
     let changes = [
         (old.spec != new.spec, said("settings", format!("changed: {settings}"))),
         (before.key_saved != now.key_saved, said("settings", "its key is confirmed")),
         (before.problem != now.problem, said("state", problem)),
-        (before.damage != now.damage, said("state", damage)),
+        (is_damage_changed, said("state", damage)),
+        (before.damage.denied_files != now.damage.denied_files, said("state", denied)),
         (before.inventory.missing != now.inventory.missing, said("state", missing)),
     ];
     changes.into_iter().filter_map(|(happened, event)| happened.then_some(event)).collect()

@@ -151,6 +151,7 @@ impl From<&Repository> for v1::Repository {
                 lock_days: status.lock_days,
                 verified_parts: status.verified_parts,
                 damaged_files: status.damage.files.clone(),
+                denied_files: status.damage.denied_files.clone(),
                 damaged_backups: status.damage.backups.iter().map(backup).collect(),
                 missing_backups: status.inventory.missing.iter().cloned().map(missing).collect(),
                 future_backups: status.inventory.future.iter().map(backup).collect(),
@@ -195,7 +196,7 @@ impl TryFrom<&v1::Repository> for Repository {
                 locked: optional_time(&of_status.field("lock_time"), status.lock_time.as_ref())?,
                 lock_days: status.lock_days,
                 verified_parts: status.verified_parts,
-                damage: Damage { files: status.damaged_files, backups },
+                damage: Damage { files: status.damaged_files, denied_files: status.denied_files, backups },
                 inventory: Inventory {
                     missing: status.missing_backups.into_iter().map(missing_backup).collect(),
                     future: status.future_backups.into_iter().map(named).collect(),

@@ -37,6 +37,7 @@ fn repository() {
         verified_parts: 31,
         damage: Damage {
             files: vec!["data/ab/abcd".into()],
+            denied_files: Vec::new(),
             backups: vec![("cd".repeat(32), "vm/web1".into())],
         },
         ..RepositoryStatus::default()
@@ -72,7 +73,10 @@ fn repository() {
         .status
         .maintenance
         .insert(Maintenance::Copy { plan: name("hourly") }, Runs { last_copy, ..runs });
-    check("repositories-copied.bin", Object::Repository(repository));
+    check("repositories-copied.bin", Object::Repository(repository.clone()));
+
+    repository.status.damage.denied_files.push("index/4567".into());
+    check("repositories-denied.bin", Object::Repository(repository));
 }
 
 #[test]

@@ -33,10 +33,11 @@ export const isOpen = (repository: Repository) => Boolean(repository.status?.id)
 export const isWritable = (repository: Repository) => isOpen(repository) && !repository.spec?.readOnly;
 
 export function repositoryState(repository: Repository): Condition {
-  const { problem, damagedFiles, damagedBackups, missingBackups } = repository.status ?? {};
+  const { problem, damagedFiles, deniedFiles, damagedBackups, missingBackups } = repository.status ?? {};
   if (problem) return { text: 'unreachable', tone: 'bad', reason: problem };
   if (!isOpen(repository)) return { text: 'opening', tone: 'busy' };
   if (damagedFiles?.length || damagedBackups?.length || missingBackups?.length) return { text: 'damaged', tone: 'bad' };
+  if (deniedFiles?.length) return { text: 'access denied', tone: 'bad' };
   return isWritable(repository) ? { text: 'ready', tone: 'ok' } : { text: 'read-only', tone: 'off' };
 }
 
@@ -54,6 +55,7 @@ const FAULT_PAGES = new Map([
   ['repository', REPOSITORIES],
   ['repository-key', REPOSITORIES],
   ['backup-damaged', REPOSITORIES],
+  ['backup-denied', REPOSITORIES],
   ['backup-missing', REPOSITORIES],
   ['backup-maintenance', REPOSITORIES],
   ['backup-copy', REPOSITORIES],

@@ -95,6 +95,7 @@ function RepositoryPanel({ repository }: { repository: Repository }) {
           Failed: maintenance.flatMap(({ kind, failure }) => (failure ? [`${kind}: ${failure}`] : [])).join('; '),
           'Missing backups': some(missingBackups.map(({ id, subject }) => `${shortId(id)} of ${subject}`)),
           'Damaged files': some(damagedFiles, 3),
+          'Denied files': some(status.deniedFiles ?? [], 3),
           'Damaged backups': damagedBackups.length > 0 && (
             <a href={backupsAddress({ repository: name, q: 'damaged' })}>
               {count(damagedBackups.length, 'backup')} of{' '}

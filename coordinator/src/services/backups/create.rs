@@ -90,10 +90,10 @@ pub(super) fn retention(world: &World, plan: &BackupPlan, keep: Keep) -> Approva
 /// Lets a job that has written its backups remove the old ones. `repository`: as it was when the job began.
 pub(super) fn approval(world: &World, repository: &Repository, plan: Option<&Name>) -> Input {
     // They may rely on a pack that was found damaged meanwhile, so they must not replace others.
-    let known = &repository.status.damage.files;
+    let known = Vec::from_iter(repository.status.damage.distrusted_files());
     let now = world.repositories.get(&repository.meta.name);
     let has_new_damage =
-        now.is_some_and(|now| now.status.damage.files.iter().any(|file| !known.contains(file)));
+        now.is_some_and(|now| now.status.damage.distrusted_files().any(|file| !known.contains(&file)));
     let plan = plan.and_then(|plan| world.backup_plans.get(plan)).filter(|_| !has_new_damage);
     // The plan may have moved to another repository meanwhile.
     let own = plan.and_then(|plan| Some(retention(world, plan, plan.spec.keep_in(&repository.meta.name)?)));

@@ -12,10 +12,11 @@ use pvc_model::{Command, Meta, Name, Timestamp, Volume, World};
 use super::{slots, state};
 use crate::core::controllers::{Finding, fault_commands, fault_name};
 
-const KINDS: [&str; 13] = [
+const KINDS: [&str; 14] = [
     "repository",
     "repository-key",
     "backup-damaged",
+    "backup-denied",
     "backup-missing",
     "backup-overdue",
     "backup-failed",
@@ -58,13 +59,19 @@ fn of_repository(repository: &Repository) -> Vec<Finding> {
             format!("pvc backup repository key {name}"),
         ));
     }
+    let denied = &status.damage.denied_files;
+    let message =
+        format!("access to {} is denied, so nothing is repaired or pruned", counted(denied.len(), "file"));
+    let help = format!(
+        "restore the access, and run `pvc backup repository verify {name}`; `pvc backup repository info {name}` lists the files"
+    );
+    faults.extend(finding("backup-denied", name, message, help).if_affecting(denied.clone()));
     let subjects: BTreeSet<&String> = status.damage.backups.iter().map(|(_, subject)| subject).collect();
     let backups = status.damage.backups.iter().map(|(id, subject)| format!("backup {id} of {subject}"));
     if !status.damage.files.is_empty() {
         let message = format!("repository {name} has {}", counted(status.damage.files.len(), "damaged file"));
         let help = format!(
-            "run `pvc backup repository repair {name}`. If it says that access is denied, restore that access. \
-             If other files stay, back up again, remove the damaged backups, and repeat it"
+            "run `pvc backup repository repair {name}`. If files stay, back up again, remove the damaged backups, and repeat it"
         );
         faults.push(finding("backup-damaged", name, message, help).affecting(backups));
     } else if !subjects.is_empty() {
@@ -259,7 +266,7 @@ mod tests {
     use pvc_model::task::Subject;
     use pvc_model::{Object, Task};
 
-    use super::super::testing::{meta, name, plan, uid, vm, world};
+    use super::super::testing::{meta, name, plan, repository, uid, vm, world};
     use super::*;
 
     /// The message of `backup-failed` after one attempt. `state`: None if its task has left the history.
@@ -301,6 +308,16 @@ mod tests {
             }
             _ => None,
         })
+    }
+
+    #[test]
+    fn a_denied_file_is_not_reported_as_damage() {
+        let mut vault = repository("vault");
+        vault.status.key_saved = true;
+        vault.status.damage.denied_files.push("snapshots/ab".into());
+        let faults = Vec::from_iter(of_repository(&vault).into_iter().map(|fault| fault.name));
+        assert_eq!(faults, [name("backup-denied.vault")]);
+        assert!(!vault.status.may_have_lost("ab"));
     }
 
     #[test]

@@ -26,7 +26,7 @@ fn findings(found: JobResult) -> BackupOutcome {
     let backups = found.damaged_backups.into_iter().map(|backup| (backup.id, backup.subject)).collect();
     BackupOutcome::Verified {
         stored_bytes: found.stored_bytes,
-        damage: Damage { files: found.damaged_files, backups },
+        damage: Damage { files: found.damaged_files, denied_files: found.denied_files, backups },
         summary: found.summary,
     }
 }
@@ -99,7 +99,10 @@ impl Run<'_> {
             outputs = job.collect().await?;
         }
         let found = outputs.result;
-        if !found.damaged_files.is_empty() || !found.damaged_backups.is_empty() {
+        if !found.damaged_files.is_empty()
+            || !found.denied_files.is_empty()
+            || !found.damaged_backups.is_empty()
+        {
             return Ok(findings(found));
         }
         let JobResult { stored_bytes, unused_bytes, summary, .. } = found;

@@ -60,7 +60,7 @@ pub(super) fn access(shared: &Shared, repository: &Repository) -> Result<Reposit
         id: repository.status.id.clone(),
         cache_dir: String::new(),
         writes_receipts: shared.core.world().level() >= feature::BACKUP_MAINTENANCE,
-        damaged_files: repository.status.damage.files.clone(),
+        damaged_files: repository.status.damage.distrusted_files().cloned().collect(),
         damaged_backups: repository.status.damage.backup_ids().map(str::to_owned).collect(),
     })
 }

@@ -242,6 +242,11 @@ pub(super) fn begin(
             "it can't be copied into itself",
         ));
     }
+    if *work == Work::Prune && !repository.status.damage.denied_files.is_empty() {
+        let detail = "nothing is pruned while access to a file is denied";
+        return Err(Rejection::precondition("repository-intact", repository.subject(), detail)
+            .help(format!("restore the access, and run `pvc backup repository verify {name}`")));
+    }
     if *work == Work::Prune && !repository.status.damage.is_empty() {
         let detail = "nothing is pruned while it is damaged";
         return Err(Rejection::precondition("repository-intact", repository.subject(), detail).help(
@@ -341,6 +346,7 @@ pub(super) fn verified(
     edit(draft, &job.repository, |it| {
         (it.status.stored_bytes, it.status.damage) = (stored_bytes, damage.clone());
         it.status.damage.files.truncate(DAMAGE_MAX);
+        it.status.damage.denied_files.truncate(DAMAGE_MAX);
         it.status.damage.backups.truncate(DAMAGE_MAX);
         it.status.verified_parts += u32::from(matches!(job.work, Work::Verify { daily: true, .. }));
     });

@@ -215,8 +215,9 @@ fn no_prune_begins_while_damage_is_known() {
     let start = |work| Command::from(BackupCommand::Begin { repository: name("vault"), work });
     let found = |damage| BackupOutcome::Verified { stored_bytes: 0, damage, summary: String::new() };
     for damage in [
-        Damage { files: vec!["data/ab/abcd".into()], backups: Vec::new() },
-        Damage { files: Vec::new(), backups: vec![("cd".into(), "vm/a".into())] },
+        Damage { files: vec!["data/ab/abcd".into()], ..Damage::default() },
+        Damage { denied_files: vec!["snapshots/cd".into()], ..Damage::default() },
+        Damage { backups: vec![("cd".into(), "vm/a".into())], ..Damage::default() },
     ] {
         let mut c = with_repository();
         let prune = begin(&mut c, start(Work::Prune));
