@@ -109,6 +109,11 @@ impl RepositoryStatus {
         self.damage.is_empty() && self.inventory.missing.is_empty()
     }
 
+    /// Any backup may need a denied file, so none may take another one's place.
+    pub fn may_expire(&self) -> bool {
+        self.damage.denied_files.is_empty()
+    }
+
     /// The backup was removed.
     pub fn forget(&mut self, backup: &str) {
         self.damage.backups.retain(|(id, _)| id != backup);

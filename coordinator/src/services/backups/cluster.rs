@@ -46,8 +46,9 @@ pub(super) async fn save(
     let work = Work::Store(StoreJob { backup: Some(backup), ..StoreJob::default() });
     let mut job = Job::start(shared, world, &shared.node, repository, work, Some(&task.meta.name)).await?;
     job.write(Files::from([(STATE_FILE.to_owned(), state)])).await?;
+    let keep = if repository.status.may_expire() { KEEP } else { "" };
     job.send(Input::Approval(Approval {
-        keep: KEEP.to_owned(),
+        keep: keep.to_owned(),
         time_zone: "UTC".to_owned(),
         ..Approval::default()
     }))

@@ -90,11 +90,12 @@ pub(super) fn retention(world: &World, plan: &BackupPlan, keep: Keep) -> Approva
 /// Lets a job that has written its backups remove the old ones. `repository`: as it was when the job began.
 pub(super) fn approval(world: &World, repository: &Repository, plan: Option<&Name>) -> Input {
     // They may rely on a pack that was found damaged meanwhile, so they must not replace others.
-    let known = Vec::from_iter(repository.status.damage.distrusted_files());
+    let known = &repository.status.damage.files;
     let now = world.repositories.get(&repository.meta.name);
     let has_new_damage =
-        now.is_some_and(|now| now.status.damage.distrusted_files().any(|file| !known.contains(&file)));
-    let plan = plan.and_then(|plan| world.backup_plans.get(plan)).filter(|_| !has_new_damage);
+        now.is_some_and(|now| now.status.damage.files.iter().any(|file| !known.contains(file)));
+    let may_expire = !has_new_damage && now.is_none_or(|now| now.status.may_expire());
+    let plan = plan.and_then(|plan| world.backup_plans.get(plan)).filter(|_| may_expire);
     // The plan may have moved to another repository meanwhile.
     let own = plan.and_then(|plan| Some(retention(world, plan, plan.spec.keep_in(&repository.meta.name)?)));
     Input::Approval(own.unwrap_or_default())
@@ -167,6 +168,15 @@ mod tests {
 
     use super::super::testing::{name, plan, repository, world};
     use super::{Input, approval};
+
+    #[test]
+    fn no_backup_expires_while_a_file_is_denied() {
+        let mut vault = repository("vault");
+        vault.status.damage.denied_files.push("data/ab/abcd".into());
+        let world = world([Object::BackupPlan(plan("vault", "2d", 1)), Object::Repository(vault.clone())]);
+        let input = approval(&world, &vault, Some(&name("nightly")));
+        assert!(matches!(input, Input::Approval(given) if given.keep.is_empty()));
+    }
 
     #[test]
     fn a_plan_that_moves_during_a_backup_removes_nothing_from_its_old_repository() {

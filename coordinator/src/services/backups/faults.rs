@@ -60,8 +60,10 @@ fn of_repository(repository: &Repository) -> Vec<Finding> {
         ));
     }
     let denied = &status.damage.denied_files;
-    let message =
-        format!("access to {} is denied, so nothing is repaired or pruned", counted(denied.len(), "file"));
+    let message = format!(
+        "access to {} is denied, so nothing expires, and nothing is repaired or pruned",
+        counted(denied.len(), "file")
+    );
     let help = format!(
         "restore the access, and run `pvc backup repository verify {name}`; `pvc backup repository info {name}` lists the files"
     );
