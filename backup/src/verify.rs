@@ -201,8 +201,8 @@ fn damaged_backups<'r>(
     let mut broken = HashSet::new();
     for root in &roots.intact {
         match walk.is_whole(root) {
-            Ok(false) if index.denied_pack.is_none() => drop(broken.insert(root.id)),
-            Ok(_) => {}
+            Ok(false) => drop(broken.insert(root.id)),
+            Ok(true) => {}
             Err(Error::Denied(denial)) => denials.push(denial),
             Err(error) => return Err(error),
         }

@@ -136,7 +136,8 @@ impl<'a> Walk<'a> {
 
     fn read(&mut self, tree: Id) -> Result<Option<Tree>> {
         if !self.choose(BlobType::Tree, tree)? {
-            return Ok(None);
+            let denial = self.index.denial_of_unlisted(BlobType::Tree, tree)?;
+            return denial.map_or(Ok(None), |denial| Err(Error::Denied(denial.clone())));
         }
         match Tree::read(self.index, tree) {
             Err(Error::Damaged(_)) => Ok(None),
@@ -167,7 +168,8 @@ impl<'a> Walk<'a> {
         if self.remembered.len() >= REMEMBERED_MAX {
             self.remembered.clear();
         }
-        let is_found = self.choose(BlobType::Data, id)?;
+        let is_found =
+            self.choose(BlobType::Data, id)? || self.index.denial_of_unlisted(BlobType::Data, id)?.is_some();
         self.remembered.extend(is_found.then_some(id));
         Ok(is_found)
     }

@@ -102,7 +102,7 @@ pub struct Index {
     distrusts_others: bool,
     has_unindexed: bool,
     /// One without an index whose header was denied. It may have any blob.
-    pub denied_pack: Option<Id>,
+    denied_pack: Option<Denial>,
 }
 
 impl Index {
@@ -159,8 +159,8 @@ impl Index {
         let mut builder = Builder::default();
         let mut added = Vec::new();
         for (id, header) in self.unindexed()? {
-            if matches!(header, Err(Error::Denied(_))) {
-                self.denied_pack = Some(id);
+            if let Err(Error::Denied(denial)) = header {
+                self.denied_pack = Some(denial);
                 continue;
             }
             builder.add(id, Vec::from_iter(header?));
@@ -254,6 +254,13 @@ impl Index {
         })
     }
 
+    /// If no known pack has the blob: the denial of one that may have it.
+    pub fn denial_of_unlisted(&self, kind: BlobType, id: Id) -> Result<Option<&Denial>> {
+        let Some(denial) = &self.denied_pack else { return Ok(None) };
+        let is_listed = self.search(kind, id, |_| Ok(Some(())))?.is_some();
+        Ok((!is_listed).then_some(denial))
+    }
+
     fn is_intact(&self, copy: &Location) -> Result<bool> {
         match copy.blob.read(&self.repository, copy.pack.id) {
             Err(Error::Unreadable { .. } | Error::Denied(_)) => Ok(false),
@@ -330,9 +337,9 @@ impl LiveIndex {
                 let repository = &tried.repository;
                 let is_current = HashSet::from_iter(repository.store.ids(INDEXES)?) == tried.files;
                 if is_current && tried.has_unindexed {
-                    let Some(pack) = tried.denied_pack else { return Err(damage) };
+                    let Some(denial) = &tried.denied_pack else { return Err(damage) };
                     // This fails for as long as access is denied. Afterwards, its header can be read.
-                    repository.store.read_range(&path(PACKS, pack), 0, 1)?;
+                    repository.store.read_range(&denial.file, 0, 1)?;
                 }
                 let index = Index::load(repository)?;
                 *current = Arc::new(if is_current { index.with_unindexed()? } else { index });

@@ -492,6 +492,22 @@ fn a_denied_index_file_does_not_hide_a_damaged_backup() {
 }
 
 #[test]
+fn a_pack_that_is_denied_with_its_index_does_not_hide_a_damaged_backup() {
+    for denied_packs in [1, usize::MAX] {
+        let mut vault = Vault::new();
+        vault.store(&Disk::new(1, MIB, &[(0, MIB)]), "");
+        let denied = vault.files("data").into_iter().take(denied_packs).chain(vault.files("index"));
+        let denied = Vec::from_iter(denied);
+        let rotten = vault.store(&Disk::new(2, 2 * MIB, &[(0, 2 * MIB)]), "");
+        flip_a_bit(&vault.files("data")[0]);
+        denied.iter().for_each(|file| fs::set_permissions(file, Permissions::from_mode(0o000)).unwrap());
+        let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: false });
+        let Some(Output::Result(found)) = vault.run_unprivileged(verify) else { panic!("no findings") };
+        assert_eq!(Vec::from_iter(found.damaged_backups.iter().map(|backup| &backup.id)), [&rotten]);
+    }
+}
+
+#[test]
 fn a_damaged_backup_stays_damaged_while_its_pack_is_denied() {
     let mut vault = Vault::new();
     vault.store(&Disk::new(1, MIB, &[(0, MIB)]), "");
