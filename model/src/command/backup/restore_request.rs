@@ -271,7 +271,7 @@ fn over_vm(
         let name: Name = format!("{RESTORING}{task}-{}", disk.index).parse().expect("a task's name is short");
         let pool = world.meant_pool(&disk.pool);
         let node = beside.clone().filter(|_| world.is_local_pool(&pool));
-        let node = node.or_else(|| import::local_node(&world, &vm.spec, &pool));
+        let node = node.or_else(|| import::local_node(&world, vm, &pool));
         let spec = VolumeSpec { node, admin_only: plan.admin_only, ..VolumeSpec::new(disk.pool.clone(), 0) };
         files.push(make(draft, &name, disk, spec, Some(vm.uid()))?);
         claim(draft, &task, &name);

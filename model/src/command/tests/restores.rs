@@ -15,9 +15,10 @@ use crate::command::{
 use crate::network::fabric::Peer;
 use crate::network::{Attachment, NetworkKind, NetworkSpec, Vni};
 use crate::pool::{PoolKind, PoolSpec};
+use crate::rule::{RuleKind, RuleSpec, Strength};
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, bridged_network, disk, name, spec};
-use crate::vm::{Nic, ObservedPhase, VmSpec};
+use crate::vm::{Disk, Nic, ObservedPhase, VmSpec};
 use crate::volume::VolumeSpec;
 use crate::{Command, Name, Object, Uid};
 
@@ -184,6 +185,61 @@ fn local_disks_are_restored_on_a_node_that_their_vm_may_run_on() {
     let spec = VmSpec { disks: vec![disk("r", MIB)], node_limit: [name("hv2")].into(), ..spec() };
     c.ok(restore(plan("cd", RestoreTarget::NewVm(RestoredVm { spec, machine_type: String::new() }, None))));
     assert_eq!(c.world.volumes[&name("r")].spec.node, Some(name("hv2")));
+}
+
+#[test]
+fn local_disks_are_restored_on_a_node_that_the_rules_of_their_vm_allow() {
+    let mut cluster = with_local_pool();
+    let rule = RuleSpec {
+        kind: RuleKind::OnNodes,
+        strength: Strength::Must,
+        vms: BTreeSet::new(),
+        tag: Some(name("licensed")),
+        nodes: [name("hv2")].into(),
+    };
+    cluster.ok(CreateRule { name: name("licence"), spec: rule });
+    let spec = VmSpec { disks: vec![disk("r", MIB)], tags: [name("licensed")].into(), ..spec() };
+    let target = RestoreTarget::NewVm(RestoredVm { spec, machine_type: String::new() }, None);
+    cluster.ok(restore(plan("cd", target)));
+    assert_eq!(cluster.world.volumes[&name("r")].spec.node, Some(name("hv2")));
+}
+
+#[test]
+fn local_disks_are_restored_on_a_node_that_has_memory_for_their_vm() {
+    let mut cluster = with_local_pool();
+    let memory_mib = crate::plan::usable_mib(&cluster.world.nodes[&name("hv1")]) * 2 / 3;
+    cluster.ok(CreateVm { name: name("large"), spec: VmSpec::new(1, memory_mib) });
+    cluster.running_as_made("large", "hv1");
+    let spec = VmSpec { disks: vec![disk("r", MIB)], ..VmSpec::new(1, memory_mib) };
+    let target = RestoreTarget::NewVm(RestoredVm { spec, machine_type: String::new() }, None);
+    cluster.ok(restore(plan("cd", target)));
+    assert_eq!(cluster.world.volumes[&name("r")].spec.node, Some(name("hv2")));
+}
+
+/// The VM `r` with a disk in each of these pools.
+fn plan_in_pools(pools: &[&str], target: fn(RestoredVm) -> RestoreTarget) -> RestorePlan {
+    let disks = pools.iter().enumerate().map(|(index, pool)| RestoredDisk {
+        index,
+        volume: name(&format!("r-{index}")),
+        pool: name(pool),
+        size_bytes: MIB,
+        is_overlay: false,
+        protected: false,
+    });
+    let disks: Vec<RestoredDisk> = disks.collect();
+    let attached = disks.iter().map(|disk| Disk::new(disk.volume.clone(), disk.pool.clone()));
+    let spec = VmSpec { disks: attached.collect(), ..spec() };
+    RestorePlan { disks, ..plan("cd", target(RestoredVm { spec, machine_type: String::new() })) }
+}
+
+#[test]
+fn local_disks_are_restored_on_a_node_that_has_all_their_pools() {
+    let mut cluster = with_local_pool();
+    let nodes = [name("hv2")].into();
+    let spec = PoolSpec { kind: PoolKind::LocalDirectory, path: "/srv/large".into(), nodes };
+    cluster.ok(CreatePool { name: name("large"), spec });
+    cluster.ok(restore(plan_in_pools(&["fast", "large"], |vm| RestoreTarget::NewVm(vm, None))));
+    assert!(cluster.world.volumes.values().all(|volume| volume.spec.node == Some(name("hv2"))));
 }
 
 fn begin_rehearsal(c: &mut Cluster) -> Name {

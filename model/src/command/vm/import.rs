@@ -11,7 +11,7 @@ use crate::command::storage::adoption::{self, Adoption};
 use crate::command::storage::{volume, volume_checks, worker};
 use crate::context::Context;
 use crate::name::{Name, Uid};
-use crate::plan::{needed_mib, usable_mib};
+use crate::plan::{Obstacle, Table, needed_mib, usable_mib};
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Pools;
 use crate::task::{Subject, Task, TaskFile, TaskKind, TaskState};
@@ -187,6 +187,9 @@ pub(super) fn make_volumes(
     has: impl Fn(&Name) -> bool,
 ) -> Result<Vec<TaskFile>, Rejection> {
     let spec = &plan.spec;
+    let now = draft.context.now;
+    let meta = Meta { name: plan.name.clone(), uid: vm, revision: 0, created: now, updated: now };
+    let planned = Vm::new(meta, spec.clone(), draft.world.incarnation());
     for disk in spec.disks.iter().filter(|disk| !has(&disk.volume)) {
         let Some(import) = plan.import_of(&disk.volume) else { continue };
         let pool = new_pool(&draft.world, disk);
@@ -195,7 +198,7 @@ pub(super) fn make_volumes(
             // Only so is a CD backed up, and shared with clones.
             image: disk.cdrom,
             admin_only: spec.admin_only,
-            node: local_node(&draft.world, spec, &pool),
+            node: local_node(&draft.world, &planned, &pool),
             ..VolumeSpec::new(pool, 0)
         };
         volume::make(draft, &disk.volume, &new, Some(vm))?;
@@ -222,16 +225,18 @@ pub(in crate::command) fn can_hold(world: &World, pool: &Name, node: &Name) -> b
 }
 
 /// Where the VM's volume in a local pool belongs: beside its other ones, or on a node that it may run on. None: anywhere.
-pub(in crate::command) fn local_node(world: &World, spec: &VmSpec, pool: &Name) -> Option<Name> {
+pub(in crate::command) fn local_node(world: &World, vm: &Vm, pool: &Name) -> Option<Name> {
     if !world.is_local_pool(pool) {
         return None;
     }
+    let spec = &vm.spec;
     let is_usable = |node: &&Name| can_hold(world, pool, node);
     let beside = spec.disks.iter().filter_map(|disk| world.volumes.get(&disk.volume)?.spec.node.as_ref());
     if let Some(node) = beside.chain(&spec.home).find(is_usable) {
         return Some(node.clone());
     }
     let pools = Pools::of(world);
+    let table = Table::of(world);
     let bound = bound_mib(world);
     let is_allowed = |node: &Name| spec.node_limit.is_empty() || spec.node_limit.contains(node);
     let emptiest = world
@@ -241,7 +246,11 @@ pub(in crate::command) fn local_node(world: &World, spec: &VmSpec, pool: &Name) 
         .filter(|node| pools.lack(node, pool).is_none())
         .min_by_key(|node| {
             let taken_mib = bound.get(&node.meta.name).copied().unwrap_or(0) + needed_mib(spec);
-            taken_mib * 1_000_000 / usable_mib(node).max(1)
+            let obstacle = table.obstacle(vm, &node.meta.name);
+            // Other VMs can make room.
+            let is_lasting =
+                !matches!(obstacle, None | Some(Obstacle::Memory { .. } | Obstacle::Vcpus { .. }));
+            (is_lasting, obstacle.is_some(), taken_mib * 1_000_000 / usable_mib(node).max(1))
         });
     emptiest.map(|node| &node.meta.name).or_else(|| spec.node_limit.iter().find(is_usable)).cloned()
 }
