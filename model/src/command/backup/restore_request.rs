@@ -16,7 +16,7 @@ use crate::feature;
 use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskFile};
-use crate::vm::Vm;
+use crate::vm::{Disk, Vm};
 use crate::volume::{Import, Overlay, Volume, VolumeSpec};
 use crate::world::World;
 
@@ -265,13 +265,19 @@ fn over_vm(
     let mode = if settings.is_some() { RestoreMode::InPlace } else { RestoreMode::Disk };
     let subject = Subject::Vm { uid: vm.uid(), name: plan.name.clone() };
     let task = draft.start_task(work(plan, mode).kind(&plan.repository, Vec::new()), subject)?;
-    let beside = world.local_volumes(vm).find_map(|volume| volume.spec.node.clone());
+    let new_name = |disk: &RestoredDisk| -> Name {
+        format!("{RESTORING}{task}-{}", disk.index).parse().expect("a task's name is short")
+    };
+    let mut planned = Vm::clone(vm);
+    planned.spec.disks = plan.disks.iter().map(|disk| Disk::new(new_name(disk), disk.pool.clone())).collect();
+    let present = world.local_volumes(vm).find_map(|volume| volume.spec.node.clone());
+    let is_free = present.as_ref().is_none_or(|node| may_leave(&world, vm, node, plan, settings));
     let mut files = Vec::new();
     for disk in &plan.disks {
-        let name: Name = format!("{RESTORING}{task}-{}", disk.index).parse().expect("a task's name is short");
+        let name = new_name(disk);
         let pool = world.meant_pool(&disk.pool);
-        let node = beside.clone().filter(|_| world.is_local_pool(&pool));
-        let node = node.or_else(|| import::local_node(&world, vm, &pool));
+        let other = import::local_node(&draft.world, &planned, &pool).filter(|_| is_free);
+        let node = other.or_else(|| present.clone().filter(|_| world.is_local_pool(&pool)));
         let spec = VolumeSpec { node, admin_only: plan.admin_only, ..VolumeSpec::new(disk.pool.clone(), 0) };
         files.push(make(draft, &name, disk, spec, Some(vm.uid()))?);
         claim(draft, &task, &name);
@@ -286,4 +292,15 @@ fn over_vm(
     // Nothing is copied for a restore that would be refused at its end.
     rehearse(draft, &task, |trial| exchange(trial, &stored, settings))?;
     Ok(task)
+}
+
+/// Whether the node of the VM's local disks is away, and the restored VM needs nothing that is there.
+fn may_leave(world: &World, vm: &Vm, node: &Name, plan: &RestorePlan, settings: Option<&RestoredVm>) -> bool {
+    let spec = settings.map_or(&vm.spec, |settings| &settings.spec);
+    let is_kept = |volume: &Name| {
+        spec.disks.iter().any(|disk| disk.volume == *volume)
+            && plan.disks.iter().all(|disk| disk.volume != *volume)
+    };
+    world.nodes.get(node).is_none_or(|node| !node.is_reachable())
+        && !world.local_volumes(vm).any(|volume| is_kept(&volume.meta.name))
 }

@@ -242,6 +242,28 @@ fn local_disks_are_restored_on_a_node_that_has_all_their_pools() {
     assert!(cluster.world.volumes.values().all(|volume| volume.spec.node == Some(name("hv2"))));
 }
 
+#[test]
+fn a_restore_over_a_vm_leaves_its_dead_host_if_it_replaces_all_local_disks() {
+    let mut cluster = with_local_pool();
+    let disks =
+        ["r-0", "r-1"].map(|volume| Disk { create_bytes: MIB, ..Disk::new(name(volume), name("fast")) });
+    cluster.ok(CreateVm {
+        name: name("r"),
+        spec: VmSpec { disks: disks.into(), home: Some(name("hv2")), ..spec() },
+    });
+    cluster.work_volumes();
+    let nodes = |mut cluster: Cluster, plan: RestorePlan| {
+        let task = begin(&mut cluster, restore(plan));
+        let new = cluster.world.volumes_of_task(&task).filter(|volume| volume.spec.import.is_some());
+        Vec::from_iter(new.filter_map(|volume| volume.spec.node.clone()))
+    };
+    let whole = plan_in_pools(&["fast", "fast"], RestoreTarget::InPlace);
+    assert_eq!(nodes(cluster.clone(), whole.clone()), [name("hv2"), name("hv2")]);
+    cluster.unreachable("hv2");
+    assert_eq!(nodes(cluster.clone(), whole), [name("hv1"), name("hv1")]);
+    assert_eq!(nodes(cluster, plan_in_pools(&["fast"], |_| RestoreTarget::Disk)), [name("hv2")]);
+}
+
 fn begin_rehearsal(c: &mut Cluster) -> Name {
     let rehearsal = Rehearsal { hold_seconds: 60, owns_repository: true, ..Rehearsal::default() };
     let work =
