@@ -13,6 +13,7 @@ use super::cluster::{name, put_cluster, raise, the_cluster};
 use super::draft::Draft;
 use super::guard;
 use super::storage::{snapshots, worker};
+use super::unconfirmed::NOT_FOUND;
 use crate::Uid;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
@@ -25,9 +26,6 @@ use crate::task::TaskState;
 use crate::upgrade::UpgradePhase;
 use crate::vm::{Disk, Observed, ObservedPhase, Placement, Power, Vm};
 use crate::world::World;
-
-const NOT_FOUND: &str =
-    "it was not found on any of the cluster's nodes: start it if it certainly runs nowhere else";
 
 /// A guest that a node has found, with the values that are stored in its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,6 +6,9 @@ use crate::vm::{Vm, why_held, why_unfound};
 use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
 
+pub(super) const NOT_FOUND: &str =
+    "it was not found on any of the cluster's nodes: start it if it certainly runs nowhere else";
+
 /// Refuses users' commands for a VM as long as nobody knows where its guest is.
 pub(super) fn refuse_unconfirmed(world: &World, vm: &Name) -> Result<(), Rejection> {
     let Some(vm) = world.vms.get(vm).filter(|vm| !world.is_confirmed(vm)) else { return Ok(()) };
@@ -17,6 +20,17 @@ pub(super) fn refuse_unconfirmed(world: &World, vm: &Name) -> Result<(), Rejecti
     );
     Err(Rejection::precondition("vm-confirmed", vm.subject(), detail)
         .help("start them; for a node on which certainly nothing runs: pvc node confirm-off NODE"))
+}
+
+/// Refuses to read the disks of a VM that no node has reported. Its guest may write to them on a host that the cluster does not know.
+pub(super) fn refuse_missing(vm: &Vm) -> Result<(), Rejection> {
+    if !vm.is_failed() || vm.current_observation().is_none_or(|seen| seen.reason != NOT_FOUND) {
+        return Ok(());
+    }
+    let name = &vm.meta.name;
+    let detail = "it was not found after the restore or recovery, and may run on an unknown host";
+    Err(Rejection::precondition("vm-confirmed", vm.subject(), detail)
+        .help(format!("if it certainly runs nowhere else: pvc vm start {name}, or pvc vm stop {name}")))
 }
 
 /// Refuses to attach or destroy a volume of no VM while a guest on a node that has not reported may have got it since.

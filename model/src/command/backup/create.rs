@@ -14,7 +14,7 @@ use crate::command::storage::volume_checks::{
     task_snapshot,
 };
 use crate::command::storage::{bases, worker};
-use crate::command::unconfirmed::{refuse_held, refuse_unconfirmed, refuse_unfound};
+use crate::command::unconfirmed::{refuse_held, refuse_missing, refuse_unconfirmed, refuse_unfound};
 use crate::command::vm::export;
 use crate::context::Context;
 use crate::name::{Name, Uid};
@@ -50,6 +50,7 @@ pub(super) fn of_vm(
     let vm = world.vm(name)?;
     check(world, &vm.subject(), vm.uid(), repository)?;
     refuse_unfound(vm)?;
+    refuse_missing(vm)?;
     let is_steady =
         |volume: &Arc<Volume>| world.running_user(volume).is_some() || require_quiet(world, volume).is_ok();
     if !world.writable_disks(vm).all(is_steady) && !is_quiet_until_start(world, vm) {

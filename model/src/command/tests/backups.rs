@@ -71,6 +71,21 @@ fn a_failed_vm_is_backed_up_until_it_starts() {
 }
 
 #[test]
+fn a_vm_that_was_not_found_after_a_recovery_is_backed_up_only_after_a_stop() {
+    let mut cluster = with_repository();
+    cluster.running_as_made("a", "hv1");
+    cluster.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    let incarnation = cluster.world.incarnation();
+    cluster.ok(CountGuests { node: name("hv1"), session: 1, incarnation, guests: Vec::new() });
+    cluster.ok(SettleUnfound);
+    assert!(cluster.vm("a").is_failed());
+    assert_eq!(cluster.rule(back_up()), "vm-confirmed");
+    cluster.ok(StopVm { name: name("a") });
+    cluster.sees("a", ObservedPhase::Stopped);
+    cluster.ok(back_up());
+}
+
+#[test]
 fn a_vm_that_waits_for_its_start_is_backed_up_until_then() {
     let mut cluster = with_repository();
     cluster.running_as_made("a", "hv1");
