@@ -317,8 +317,10 @@ mod tests {
         let mut vault = repository("vault");
         vault.status.key_saved = true;
         vault.status.damage.denied_files.push("snapshots/ab".into());
-        let faults = Vec::from_iter(of_repository(&vault).into_iter().map(|fault| fault.name));
-        assert_eq!(faults, [name("backup-denied.vault")]);
+        let raised =
+            Vec::from_iter(of_repository(&vault).into_iter().filter_map(|fault| fault.raise(&world([]))));
+        let [Command::RaiseFault { name: fault, .. }] = &raised[..] else { panic!("{raised:?}") };
+        assert_eq!(fault.as_str(), "backup-denied.vault");
         assert!(!vault.status.may_have_lost("ab"));
     }
 
