@@ -120,8 +120,8 @@ fn begin(domain: &Domain, uid: Uid, copies: &[DiskCopy], moment: &Moment) -> Res
     }
     view::close(domain, None)?;
     let document = domain.get_xml_desc(0)?;
-    let described = xml::backup(&document, copies).map_err(|source| HypervisorError::Render { uid, source });
-    let backup = CString::new(described.map_err(CallError::Said)?).unwrap_or_default();
+    let described = xml::backup(&document, copies).map_err(|error| refused(&error.to_string()))?;
+    let backup = CString::new(described).unwrap_or_default();
     for copy in copies {
         let path = copy.disk.file().ok_or_else(|| refused("it is in Ceph, which copies it itself"))?;
         let size = domain.get_block_info(&path.to_string_lossy(), 0)?.capacity;

@@ -159,8 +159,13 @@ pub fn with_ceph(document: &str, ceph: Option<&CephTarget>) -> Result<String, Re
 
 /// What libvirt is to copy, given the domain's document.
 pub fn backup(document: &str, copies: &[DiskCopy]) -> Result<String, RenderError> {
+    let present = disks(document)?;
+    let is_absent = |copy: &&DiskCopy| present.iter().all(|disk| disk.source.as_ref() != Some(&copy.disk));
+    if let Some(file) = copies.iter().filter(is_absent).find_map(|copy| copy.disk.file()) {
+        return Err(RenderError::NotPlugged { file: file.display().to_string() });
+    }
     let mut list = Element::new("disks");
-    for disk in disks(document)? {
+    for disk in present {
         let copy = copies.iter().find(|copy| disk.source.as_ref() == Some(&copy.disk));
         let element = Element::new("disk").with("name", disk.target);
         list = list.child(match copy {
@@ -203,4 +208,23 @@ pub fn drive_with_cd(
     driver.drop_attribute("cache");
     driver.drop_attribute("io");
     live::write(&changed).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_the_guest_lacks_is_not_left_out_of_a_copy() {
+        let document =
+            "<domain><devices><disk><source file='/pool/a'/><target dev='vda'/></disk></devices></domain>";
+        let copy = |path: &str| DiskCopy {
+            disk: DiskSource::RawFile { path: path.into() },
+            to: "/pool/copy".into(),
+            qcow2_bytes: None,
+        };
+        backup(document, &[copy("/pool/a")]).unwrap();
+        let refused = backup(document, &[copy("/pool/a"), copy("/pool/b")]);
+        assert!(matches!(refused, Err(RenderError::NotPlugged { file }) if file == "/pool/b"));
+    }
 }

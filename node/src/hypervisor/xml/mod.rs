@@ -57,6 +57,10 @@ pub enum RenderError {
     DiskGone { file: String },
     #[error("a local disk of the VM is not attached to the guest yet")]
     NotAttached,
+    #[error(
+        "the guest does not have the disk {file}; if its hot-plug has failed, remove the disk or restart the VM"
+    )]
+    NotPlugged { file: String },
     #[error("one of its settings has a NUL character")]
     Nul,
     #[error("could not write the document: {0}")]
