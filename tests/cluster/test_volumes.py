@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from rig.backups import VAULT
 from rig.cluster import (
     DEVICE,
     FATES,
@@ -30,7 +31,7 @@ from rig.cluster import (
     wait_for_writer,
 )
 from rig.disks import MIB, compare, make_disk
-from rig.process import TIMEOUT, pvc, refused, run, wait_for
+from rig.process import TIMEOUT, command, pvc, refused, run, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.root]
 
@@ -431,6 +432,22 @@ def test_a_new_pool_fills_up(hosts: Cluster, pool: str) -> None:
     wait_for("the creation and the removal", lambda: images() == {created}, every=1)
     hosts.holds("c", "dense")
     hosts.empty(pool)
+
+
+@in_ceph
+def test_a_stopped_vm_in_a_full_pool_is_backed_up(hosts: Cluster, pool: str) -> None:
+    """The backup before it has left a base, and the disk has changed since."""
+    pvc(f"backup repository add vault --directory {VAULT}")
+    volume("import a dense --pool vms2")
+    pvc("vm create a --vcpus 1 --memory 32M --disk a")
+    pvc("backup create a")
+    for image in ["dense", hosts.image("a")]:
+        command("qemu-io", "-f", "raw", "-c", "write -P 7 5M 64k", image)
+    pvc("storage pool modify vms2 --quota 1M")
+    wait_for("a full pool", lambda: "pool is full" in run("pvc cluster fault list"), every=1)
+    pvc("backup create a")
+    pvc("backup restore a --disk a --as restored --pool shared")
+    hosts.holds("restored", "dense")
 
 
 @in_ceph
