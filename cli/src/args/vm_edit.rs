@@ -54,7 +54,7 @@ fn field_help() -> String {
     format!(
         "Set a field of the spec, such as machine=q35. Can be repeated. Lists have commas: tags=web,prod. No value sets \
          the default: home=. Fields: {}",
-        spec::fields::names().join(", ")
+        spec::fields::NAMES
     )
 }
 

@@ -13,22 +13,16 @@ use super::located::{Key, Located, Place, Value};
 use super::schema::{self, Mismatch, mismatch};
 use crate::failure::Failure;
 
-/// The names of all fields that can be set: "memory", "boot.kernel". Disks and NICs have other commands.
-pub fn names() -> Vec<String> {
-    names_in(&VmSpec::described())
-}
-
-fn names_in(message: &MessageDescriptor) -> Vec<String> {
-    let fields = message.fields().zip(schema::names(message));
-    let names = fields.flat_map(|(field, name)| match field.kind() {
-        Kind::Message(_) if field.is_list() => Vec::new(),
-        Kind::Message(inner) if !field.is_map() => {
-            names_in(&inner).iter().map(|below| format!("{name}.{below}")).collect()
-        }
-        _ => vec![name],
-    });
-    names.collect()
-}
+/// All fields that can be set. Disks and NICs have other commands. Every start of `pvc` builds the help with this, and decoding
+/// the API's descriptors for it would take most of that start's time.
+pub const NAMES: &str = "\
+    vcpus, memory, tags, meta, boot.kernel, boot.initrd, boot.cmdline, migration_method, \
+    migration_max_downtime_ms, node_limit, home, restart.max_restarts, raw_xml, cpu_model, machine, \
+    shutdown_grace_seconds, recover, priority, firmware, tpm, os, cloud_init.ssh_keys, cloud_init.user, \
+    cloud_init.user_data, cloud_init.network_config, cloud_init.generation, cloud_init.instance_id, \
+    no_screen, max_vcpus, max_memory_mib, boot_order, io_thread, sockets, threads, admin_only, \
+    generation_id, pci_addresses, watchdog, protected, smbios.manufacturer, smbios.product, smbios.version, \
+    smbios.serial, smbios.sku, smbios.family, hardware_version";
 
 /// Whether a spec has this field.
 pub fn is_field(name: &str) -> bool {
@@ -135,7 +129,7 @@ mod tests {
     fn every_field_can_be_set_and_is_in_the_help() {
         let mut found = BTreeSet::new();
         set_all(&VmSpec::described(), "", &mut found);
-        assert_eq!(names().iter().map(|name| read_one(name, "").1).collect::<BTreeSet<_>>(), found);
+        assert_eq!(NAMES.split(", ").map(|name| read_one(name, "").1).collect::<BTreeSet<_>>(), found);
     }
 
     #[test]
