@@ -271,7 +271,8 @@ fn of_job(world: &World, task: &Task, vm: Option<&Vm>, job: &BackupTask) -> Vec<
                 claims.extend(unfinished(task, vm));
             }
             for volume in replaces.iter().filter(|_| task.stage < Work::START_STAGE) {
-                claims.extend([VolumePart::Work, Existence].map(|part| Exclusive.volume(volume, part)));
+                let parts = [VolumePart::Work, Existence, Location];
+                claims.extend(parts.map(|part| Exclusive.volume(volume, part)));
             }
             claims.extend(own_volumes(world, task));
             claims

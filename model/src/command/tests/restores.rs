@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::backups::{end, with_repository};
+use super::ceph::own;
 use super::saved_vms::{MIB, begin, settle, with_vm};
 use crate::backup::{
     Boot, ClusterRestore, Fallback, Rehearsal, RestoreCourse, TestCriteria, TestRun, Verdict, Work,
@@ -262,6 +263,22 @@ fn a_restore_over_a_vm_leaves_its_dead_host_if_it_replaces_all_local_disks() {
     cluster.unreachable("hv2");
     assert_eq!(nodes(cluster.clone(), whole), [name("hv1"), name("hv1")]);
     assert_eq!(nodes(cluster, plan_in_pools(&["fast"], |_| RestoreTarget::Disk)), [name("hv2")]);
+}
+
+#[test]
+fn no_restore_replaces_a_disk_whose_snapshot_a_backup_reads() {
+    let mut cluster = with_repository();
+    cluster.ok(SetCeph(Box::new(own("hv1"))));
+    cluster.ok(AddCephPool { name: name("vms") });
+    let disks = vec![Disk { pool: Some(name("vms")), ..disk("r-0", MIB) }];
+    cluster.ok(CreateVm { name: name("r"), spec: VmSpec { disks, ..spec() } });
+    cluster.work_volumes();
+    let replace = restore(plan_in_pools(&["vms"], RestoreTarget::InPlace));
+    cluster.clone().ok(replace.clone());
+    let back_up = BackupCommand::BackUpVm { name: name("r"), repository: name("vault"), plan: None };
+    let backup = begin(&mut cluster, back_up.into());
+    assert_eq!(settle(&mut cluster, &backup).0, Running);
+    assert_eq!(cluster.rule(replace), "volume-busy");
 }
 
 fn begin_rehearsal(c: &mut Cluster) -> Name {
