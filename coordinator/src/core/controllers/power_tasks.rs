@@ -196,6 +196,9 @@ impl Stage {
                 Ok(switched) => return Ok((access, switched)),
                 Err(_) if self.is_done_by_fence() => return Ok((access, Switched::Otherwise)),
                 Err(PowerError::Withdrawn) if self.may_be_booting() => {
+                    if self.leader.power().status(&access).await.is_ok_and(|state| state == to) {
+                        return Ok((access, Switched::Otherwise));
+                    }
                     let detail = "the leader has changed, and the host may be booting after an earlier order";
                     return Err(self.failure("order-current", detail.to_owned()));
                 }

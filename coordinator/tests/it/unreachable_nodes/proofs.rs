@@ -233,8 +233,8 @@ async fn a_host_is_fenced_in_its_power_cycle_and_boots_in_peace() {
     assert!(house.node("hv4").await.status.fence_proven.is_some());
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_new_leader_does_not_power_off_a_host_that_may_be_booting() {
+/// The leader changes after its order to power hv4 off, which then has this power. Returns the task when it has ended.
+async fn power_off_across_leaders(power: PowerState) -> Arc<pvc_model::Task> {
     let house = House::new().await;
     // The host goes silent below. A fence would send orders of its own, and the test counts those of the power task.
     let disarm = Command::Disarm { reason: "only the task sends orders".to_owned() };
@@ -243,14 +243,32 @@ async fn a_new_leader_does_not_power_off_a_host_that_may_be_booting() {
     let off = Command::OrderPower { node: name("hv4"), order: pvc_model::bmc::PowerOrder::Off, force: false };
     house.cluster.leader().await.1.submit(off, "admin/test", None).await.expect("begun");
     house.until("an order", async || !house.offs().is_empty()).await;
-    // The order has worked, and a person has powered the host on again.
+    house.rack.set_power("hv4", power);
     house.silence(&["hv4"]);
     change_leader(&house).await;
     house.rack.repair(BMC);
     sleep(Duration::from_secs(60)).await;
-    assert_eq!((house.offs().len(), house.rack.power("hv4")), (1, PowerState::On));
+    assert_eq!((house.offs().len(), house.rack.power("hv4")), (1, power));
     let world = house.cluster.leader().await.1.world();
-    assert!(world.tasks.values().any(|task| task.is_over() && task.message.contains("may be booting")));
+    world
+        .tasks
+        .values()
+        .find(|task| task.kind.power().is_some() && task.is_over())
+        .expect("it has ended")
+        .clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_does_not_power_off_a_host_that_may_be_booting() {
+    // The order has worked, and a person has powered the host on again.
+    let task = power_off_across_leaders(PowerState::On).await;
+    assert!(task.message.contains("may be booting"), "{}", task.message);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_finds_that_the_host_is_off_already() {
+    let task = power_off_across_leaders(PowerState::Off).await;
+    assert_eq!(task.state, pvc_model::task::TaskState::Succeeded, "{}", task.message);
 }
 
 #[tokio::test(start_paused = true)]
