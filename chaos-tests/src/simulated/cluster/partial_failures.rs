@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use pvc_coordinator::core::power::BmcFault;
-use pvc_model::Uid;
 use pvc_model::primary::LEASE;
+use pvc_model::{Command, Uid};
 
 use super::Cluster;
 use super::script::Fixture;
@@ -57,6 +57,9 @@ pub async fn partial_failure(seed: u64, verbose: bool) -> Outcome {
     let failure = FAILURES[dice.roll(FAILURES.len() as u64) as usize];
     let victims = failure.inject(&mut fixture.cluster, &dice).await;
     fixture.nemesis.heal(&mut fixture.cluster);
+    if matches!(failure, Failure::FailingWrites) {
+        restart_survivors(&mut fixture, &victims).await;
+    }
     fixture.heal().await;
     for vm in fixture.cluster.world().vms.values() {
         if fixture.cluster.sim.guests.boots(vm.uid()) > 1 + u64::from(victims.contains(&vm.uid())) {
@@ -65,6 +68,17 @@ pub async fn partial_failure(seed: u64, verbose: bool) -> Outcome {
         }
     }
     fixture.end().await
+}
+
+/// I/O errors that end within the hang timeout leave a fault, which tells the administrator to restart the VM.
+async fn restart_survivors(fixture: &mut Fixture, victims: &[Uid]) {
+    fixture.cluster.pass(Duration::from_secs(30)).await;
+    let world = fixture.cluster.world();
+    for vm in victims.iter().filter_map(|uid| world.vm_by_uid(*uid)) {
+        if fixture.cluster.sim.guests.boots(vm.uid()) == 1 {
+            fixture.clients.ask(Command::RestartVm { name: vm.meta.name.clone(), grace_seconds: 1 }).await;
+        }
+    }
 }
 
 impl Failure {
