@@ -53,6 +53,12 @@ fn holds_up_turns(world: &World, task: &Task, dead: &Name) -> bool {
     }
 }
 
+/// It began before the host died, and all other nodes are in maintenance. A flush shuts no VM down by itself.
+fn is_flush_without_target(world: &World, task: &Task, dead: &Name) -> bool {
+    matches!(task.kind, TaskKind::NodeFlush { stop_unmovable: false, .. })
+        && world.nodes.values().all(|node| node.spec.maintenance || node.meta.name == *dead)
+}
+
 fn needs(world: &World, task: &Task, dead: &Name) -> bool {
     let uid = task.subject.uid();
     let files = task.kind.files().iter().filter_map(|file| file.volume.as_ref());
@@ -62,6 +68,7 @@ fn needs(world: &World, task: &Task, dead: &Name) -> bool {
     // A test waits until the cluster is whole again.
     task.kind == TaskKind::ClusterTest
         || holds_up_turns(world, task, dead)
+        || is_flush_without_target(world, task, dead)
         || volumes.any(|volume| is_on(world, volume, dead))
         || world.vm_by_uid(uid).is_some_and(|vm| may_wait(world, vm, dead))
 }
