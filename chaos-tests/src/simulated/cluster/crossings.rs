@@ -173,6 +173,9 @@ fn presses_power_button(task: &Task) -> bool {
         TaskKind::VmShutdown
             | TaskKind::VmDisable
             | TaskKind::VmMigrate { method: MigrationMethod::Shutdown, .. }
+            | TaskKind::VmUnmigrate { method: MigrationMethod::Shutdown, .. }
+            | TaskKind::VmMove { method: MigrationMethod::Shutdown, .. }
+            | TaskKind::VmRebalance { method: MigrationMethod::Shutdown, .. }
             | TaskKind::ClusterShutdown { .. }
     )
 }
