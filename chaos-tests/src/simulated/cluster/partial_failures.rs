@@ -70,7 +70,7 @@ pub async fn partial_failure(seed: u64, verbose: bool) -> Outcome {
     fixture.end().await
 }
 
-/// I/O errors that end within the hang timeout leave a fault, which tells the administrator to restart the VM.
+/// Restarts the VMs whose I/O errors ended before the hang timeout. The cluster does not restart them, and `vm-stalled` stays until then.
 async fn restart_survivors(fixture: &mut Fixture, victims: &[Uid]) {
     fixture.cluster.pass(Duration::from_secs(30)).await;
     let world = fixture.cluster.world();

@@ -1,7 +1,8 @@
 """Serves an image of a full pool to one NBD client, which can only read.
 
-To open an image, librbd registers a watch. That counts as a write, so QEMU would wait for room. Here Ceph is told to try all the same,
-and accepts what takes no space. A read-only open needs no watch, but without one, an image could be removed and then read as zeroes.
+librbd registers a RADOS watch when it opens an image. A watch is a write operation, so QEMU blocks on a full pool. This server sets
+FULL_TRY, with which Ceph accepts writes that use no space. It does not open the image read-only: without a watch, the image could be
+removed during the copy, and reads would return zeroes.
 """
 
 import argparse
