@@ -5,6 +5,7 @@
 
 pub mod audit;
 pub mod auth_layer;
+pub mod bmc_relay;
 mod bodies;
 pub mod core;
 pub mod host_packages;

@@ -228,13 +228,19 @@ def test_a_host_that_dies_with_its_vm_fails_alone(start_cluster):
 
 
 @pytest.mark.long
-def test_a_host_need_not_reach_its_own_bmc(start_cluster):
+def test_a_host_need_not_reach_its_own_bmc(start_cluster, tmp_path):
     """As with a BMC that shares its host's port."""
+    wrong_password = tmp_path / "password"
+    wrong_password.write_text("wrong")
     site = start_cluster()
-    site.set_bmcs()
     for host in site.status()["hosts"]:
         rules = f"table ip shared {{ chain in {{ type filter hook input priority 0; ip saddr {host['bmc_address']} drop; }}; }}"
         command(*site.command.split(), "exec", host["host"], "--", "nft", "-f", "-", text=rules)
+    site.set_bmcs()
+    for host in site.status()["hosts"]:
+        assert pvc("node bmc check", host["host"])["power"] == "POWER_STATE_ON"
+        line = f"node bmc set {host['host']} --address {host['bmc_address']} --user ADMIN --password-file {wrong_password}"
+        refused(line, "does not accept this user and password")
     found = check("--only bmcs")
     assert not failed(found)
     assert all("from its own host" in str(found["bmcs", host]["notes"]) for host in HOSTS)

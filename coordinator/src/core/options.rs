@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 
 use super::ceph::{CephControl, NoCeph};
 use super::packages::{NoPackages, Packages};
-use super::power::{NoPower, Power};
+use super::power::{BmcRelay, NoPower, Power};
 use super::probe::{Probe, TcpProbe};
 use super::rule_check::{RuleCheck, TakesAll};
 
@@ -34,6 +34,8 @@ pub struct CoordinatorOptions {
     pub probe: Arc<dyn Probe>,
     /// Controls the nodes' BMCs.
     pub power: Arc<dyn Power>,
+    /// None: the leader reads its own BMC too.
+    pub bmc_relay: Option<Arc<dyn BmcRelay>>,
     /// Controls Ceph.
     pub ceph: Arc<dyn CephControl>,
     /// The packet filter that checks the firewall statements of users.
@@ -59,6 +61,7 @@ impl Default for CoordinatorOptions {
             levels: OURS,
             probe: Arc::new(TcpProbe),
             power: Arc::new(NoPower),
+            bmc_relay: None,
             ceph: Arc::new(NoCeph),
             rules: Arc::new(TakesAll),
             packages: Arc::new(NoPackages),

@@ -1,61 +1,24 @@
-//! Merges the audit logs of all coordinators. Also `PeerService`, by which they ask each other.
+//! Merges the audit logs of all coordinators.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use pvc_model::node::NodeRole;
 use pvc_model::{Name, Node};
-use pvc_proto::internal::v1::peer_service_client::PeerServiceClient;
-use pvc_proto::internal::v1::peer_service_server::PeerService;
-use pvc_proto::internal::v1::{
-    AuditGap, AuditPart, PeerBmcReadings, PeerBmcRequest, PeerLook, PeerLookRequest, PeerNotifyRequest,
-    PeerNotifyResponse,
-};
+use pvc_proto::internal::v1::{AuditGap, AuditPart};
 use pvc_proto::v1::{ListAuditRequest, ListAuditResponse};
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::hosts::in_time_of;
-use super::objects::Reply;
+use super::peer::{look, peer};
 use super::shared::{Shared, refuse};
 use crate::audit::query::{Key, Query};
 use crate::status;
 
-const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A search may read all files.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub struct Peers(pub Shared);
-
-#[tonic::async_trait]
-impl PeerService for Peers {
-    async fn look(&self, _: Request<PeerLookRequest>) -> Reply<PeerLook> {
-        let missed = self.0.quorum.missed().iter().map(ToString::to_string).collect();
-        Ok(Response::new(PeerLook { has_leader: self.0.core.store().in_contact(), missed }))
-    }
-
-    async fn notify(&self, request: Request<PeerNotifyRequest>) -> Reply<PeerNotifyResponse> {
-        Ok(Response::new(super::notifiers::deliver_for_leader(&self.0, request.get_ref()).await))
-    }
-
-    async fn read_bmc(&self, request: Request<PeerBmcRequest>) -> Reply<PeerBmcReadings> {
-        super::cluster_test::read_bmc(&self.0, request.get_ref()).await.map(Response::new)
-    }
-
-    async fn read_audit(&self, request: Request<ListAuditRequest>) -> Reply<AuditPart> {
-        read_own(&self.0, request.get_ref()).await.map(Response::new)
-    }
-}
-
-pub(super) fn peer(shared: &Shared, node: &Node) -> Result<PeerServiceClient<Channel>, Status> {
-    Ok(PeerServiceClient::new(shared.hosts.channel(&node.meta.name, &node.status.address)?))
-}
-
-pub(super) async fn look(shared: &Shared, node: &Node) -> Result<PeerLook, Status> {
-    in_time_of(LOOK_TIMEOUT, &node.meta.name, peer(shared, node)?.look(PeerLookRequest {})).await
-}
-
-async fn read_own(shared: &Shared, request: &ListAuditRequest) -> Result<AuditPart, Status> {
+pub(super) async fn read_own(shared: &Shared, request: &ListAuditRequest) -> Result<AuditPart, Status> {
     let (query, log, core) =
         (Query::parse(request).map_err(refuse)?, shared.audit.clone(), shared.core.clone());
     let part =

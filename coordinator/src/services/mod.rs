@@ -39,6 +39,7 @@ mod notifiers;
 mod objects;
 mod oidc;
 mod passwords;
+mod peer;
 mod planning;
 mod primary;
 mod profile;
@@ -178,7 +179,7 @@ pub fn routes(routes: Routes, shared: &Shared) -> Routes {
         .add_service(TokenServiceServer::new(Tokens(shared.clone())))
         .add_service(UserServiceServer::new(Users::new(shared.clone())))
         .add_service(UsageServiceServer::new(Usages(shared.clone())))
-        .add_service(PeerServiceServer::new(audit::Peers(shared.clone())))
+        .add_service(PeerServiceServer::new(peer::Peers(shared.clone())))
         .add_service(IncidentServiceServer::new(Incidents(shared.clone())))
         .add_service(NotifierServiceServer::new(Notifiers(shared.clone())))
         .add_service(ProviderServiceServer::new(oidc::Providers::new(shared.clone())))

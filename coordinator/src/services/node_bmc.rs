@@ -19,8 +19,8 @@ use tonic::{Code, Status};
 
 use super::caller::Caller;
 use super::shared::{Shared, name, refuse, reply_name};
-use crate::core::Committed;
-use crate::core::power::{BmcAccess, Power, PowerError, PowerState, is_contradicted};
+use crate::core::power::{BmcAccess, PowerError, PowerState, is_contradicted};
+use crate::core::{Committed, Coordinator};
 use crate::status;
 
 const IPMI_HEAD_START: Duration = Duration::from_secs(5);
@@ -79,13 +79,13 @@ pub async fn set(
         let help = "copy /etc/pvc/ca from another coordinator";
         status::of(Code::FailedPrecondition, "ca-usable", &subject, &detail, help, None)
     })?);
-    let (power, has_port) = (shared.core.power(), access.bmc.address.ends_with(&request.address));
+    let has_port = access.bmc.address.ends_with(&request.address);
     let redfish = checked(BmcAdapter::Redfish, access.bmc.password.clone()).ok();
     let access = match redfish.filter(|_| adapter == BmcAdapter::Auto && !has_port) {
-        Some(redfish) => identified_by_either(power, access, redfish).await,
-        None => identified(power, access).await,
+        Some(redfish) => identified_by_either(&shared.core, access, redfish).await,
+        None => identified(&shared.core, access).await,
     };
-    let Identified { mut access, reading } = access.map_err(|error| not_inspected(shared, &node, &error))?;
+    let Identified { mut access, reading } = access.map_err(|error| refused(&subject, &error))?;
     refuse_contradicted(shared, &access, reading).await?;
     // This call goes on when its caller has given up.
     let stored = |world: &World| world.nodes.get(&node).and_then(|node| node.spec.bmc.clone());
@@ -113,11 +113,11 @@ struct Identified {
 }
 
 /// Completes the settings with what the BMC reports about itself.
-async fn identified(power: &dyn Power, mut access: BmcAccess) -> Result<Identified, PowerError> {
+async fn identified(leader: &Coordinator, mut access: BmcAccess) -> Result<Identified, PowerError> {
     if access.bmc.is_redfish() {
-        access.bmc.tls_key = power.tls_key(&access.bmc).await?;
+        access.bmc.tls_key = leader.bmc_tls_key(&access).await?;
     }
-    let found = power.inspect(&access).await?;
+    let found = leader.inspect_bmc(&access).await?;
     access.bmc.identity = found.identity;
     access.bmc.system = found.system;
     Ok(Identified { access, reading: found.power })
@@ -125,19 +125,19 @@ async fn identified(power: &dyn Power, mut access: BmcAccess) -> Result<Identifi
 
 /// IPMI over LAN is often switched off. Both are tried side by side, so that the user does not wait for the timeouts of both.
 async fn identified_by_either(
-    power: &dyn Power,
+    leader: &Coordinator,
     ipmi: BmcAccess,
     redfish: BmcAccess,
 ) -> Result<Identified, PowerError> {
     let redfish = async move {
         sleep(IPMI_HEAD_START).await;
-        identified(power, redfish).await
+        identified(leader, redfish).await
     };
     let redfish = redfish.boxed().shared();
     tokio::select! {
         biased;
-        found = identified(power, ipmi) => match found {
-            Err(silence @ (PowerError::Unreachable { .. } | PowerError::Timeout { .. })) => {
+        found = identified(leader, ipmi) => match found {
+            Err(silence) if silence.is_silence() => {
                 redfish.await.map_err(|error| if error.is_wrong() { error } else { silence })
             }
             found => found,
@@ -169,8 +169,7 @@ pub async fn check(shared: &Shared, node: &str) -> Result<v1::CheckNodeBmcRespon
     let world = shared.core.world();
     let access = access(&world, &node)?;
     let begun = Instant::now();
-    let failed = |error: PowerError| not_inspected(shared, &node, &error);
-    let found = shared.core.power().inspect(&access).await.map_err(failed)?;
+    let found = shared.core.inspect_bmc(&access).await.map_err(|error| refused(&access.owner(), &error))?;
     let node = world.node(&node).map_err(refuse)?;
     if found.identity == access.bmc.identity {
         refuse_contradicted(shared, &access, found.power).await?;
@@ -283,18 +282,6 @@ fn password(subject: &str, password: String, adapter: BmcAdapter) -> Result<Secr
 /// result would be the same there.
 fn refused(subject: &str, error: &PowerError) -> Status {
     failure(subject, error.rule(), &error.to_string())
-}
-
-/// A host does not reach a BMC that shares its port. The advice is in the detail, because installers show only that.
-fn not_inspected(shared: &Shared, node: &Name, error: &PowerError) -> Status {
-    let subject = format!("node/{node}");
-    if *node != shared.node || !matches!(error, PowerError::Unreachable { .. }) {
-        return refused(&subject, error);
-    }
-    let detail = format!(
-        "{error}. If it shares a port with {node}, only other hosts reach it: first `pvc cluster leader --hand-over`"
-    );
-    failure(&subject, error.rule(), &detail)
 }
 
 fn failure(subject: &str, rule: &str, detail: &str) -> Status {

@@ -20,7 +20,7 @@ use pvc_proto::v1;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::audit::look;
+use super::peer::look;
 use super::shared::{Shared, name};
 use crate::core::controllers::ACTOR;
 use crate::status;

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pvc_coordinator::core::CoordinatorOptions;
-use pvc_coordinator::core::power::{BmcFault, FakeBmcs, PowerState};
+use pvc_coordinator::core::power::{
+    BmcAccess, BmcFault, BmcRelay, FakeBmcs, Inspection, Power, PowerError, PowerState,
+};
 use pvc_coordinator::services::Nodes;
 use pvc_model::feature::OURS;
 use pvc_model::node::NodeFacts;
-use pvc_model::{Name, World};
+use pvc_model::{Name, Node, World};
 use pvc_proto::v1;
 use pvc_proto::v1::cluster_service_server::ClusterService;
 use pvc_proto::v1::node_service_server::NodeService;
@@ -264,6 +266,49 @@ async fn a_bmc_that_would_fail_is_a_fault_before_it_is_needed_and_goes_when_it_i
     nodes(&api).await.clear_node_bmc(admin(clear)).await.expect("cleared");
     sleep(Duration::from_secs(10)).await;
     assert_eq!(faults_of_bmcs(&api).await, [] as [Name; 0], "there is none any more");
+}
+
+/// The BMCs as other coordinators than the leader see them.
+#[derive(Debug)]
+struct FromOthers(FakeBmcs);
+
+#[tonic::async_trait]
+impl BmcRelay for FromOthers {
+    async fn inspect(&self, by: &Node, access: &BmcAccess) -> Option<Result<Inspection, PowerError>> {
+        assert_ne!(by.meta.name, access.node);
+        let relayed =
+            |error: PowerError| PowerError::relayed(&by.meta.name, error.rule(), &error.to_string());
+        Some(self.0.inspect(access).await.map_err(relayed))
+    }
+
+    async fn tls_key(&self, _: &Node, _: &BmcAccess) -> Option<Result<String, PowerError>> {
+        None
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_coordinator_reads_the_bmc_that_the_leader_does_not_reach() {
+    let rack = FakeBmcs::default();
+    let options = CoordinatorOptions {
+        power: Arc::new(FakeBmcs::default()),
+        bmc_relay: Some(Arc::new(FromOthers(rack.clone()))),
+        ..options()
+    };
+    let api = TestApi::with(options).await;
+    let leader = api.leading().await.node.to_string();
+    rack.add(&leader, "own:623", "");
+    set(&api, &leader, "own").await;
+    sleep(Duration::from_secs(420)).await;
+    assert_eq!(faults_of_bmcs(&api).await, [] as [Name; 0]);
+
+    rack.fail("own:623", BmcFault::WrongPassword);
+    sleep(Duration::from_secs(420)).await;
+    assert_eq!(faults_of_bmcs(&api).await, [name(&format!("bmc-wrong.{leader}"))]);
+    rack.repair("own:623");
+    rack.fail("own:623", BmcFault::Dead);
+    sleep(Duration::from_secs(60)).await;
+    let dead = fault(&api, &format!("bmc-unreachable.{leader}")).await.expect("nobody reaches it");
+    assert!(dead.starts_with("no BMC answers at own:623 (tried from hv"), "{dead}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,6 +22,7 @@ use axum::Router;
 use pvc_client::{Coordinators, KeepAlive};
 use pvc_coordinator::audit::AuditLog;
 use pvc_coordinator::auth_layer::AuthLayer;
+use pvc_coordinator::bmc_relay::PeerBmcRelay;
 use pvc_coordinator::core::{Coordinator, CoordinatorOptions, SystemEnvironment};
 use pvc_coordinator::host_packages::DaemonPackages;
 use pvc_coordinator::peers::Peers;
@@ -114,6 +115,7 @@ impl CoordinatorPart {
             lease: store_timing(config.store.patience).election_max,
             sync_limit: Duration::from_millis(config.store.fsync_limit_ms.into()),
             power: Arc::new(BmcPower::new(&ca_dir)),
+            bmc_relay: Some(Arc::new(PeerBmcRelay(Arc::new(peers.clone())))),
             ceph: Arc::new(CephCluster::new(&ca_dir)),
             rules: Arc::new(Nft),
             packages: Arc::new(DaemonPackages(Arc::new(peers.clone()))),

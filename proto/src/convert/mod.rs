@@ -91,7 +91,7 @@ pub use layout::{layout, node_addresses, trial_state};
 pub use lease::{lease_report, lease_view};
 pub use leaving::asked_on_shutdown;
 pub use network::{network_spec, network_view, reservation, vni};
-pub use node::{bmc_adapter, node_facts, node_role, node_view, reachability};
+pub use node::{bmc, bmc_adapter, node_facts, node_role, node_view, reachability};
 pub use notifier::{notifier_spec, notifier_view};
 pub use planning::{connection, connectivity, fit_plan};
 pub use pool::pool_spec;

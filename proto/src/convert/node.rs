@@ -81,7 +81,7 @@ impl From<&Bmc> for v1::Bmc {
     }
 }
 
-fn bmc(at: &FieldPath<'_>, wire: &v1::Bmc) -> Result<Bmc, Rejection> {
+pub fn bmc(at: &FieldPath<'_>, wire: &v1::Bmc) -> Result<Bmc, Rejection> {
     Ok(Bmc {
         address: wire.address.clone(),
         user: wire.user.clone(),

@@ -110,7 +110,7 @@ impl BmcChecks {
         let asked = futures::stream::iter(due).map(|(name, access)| {
             let coordinator = self.coordinator.clone();
             async move {
-                let found = coordinator.power().inspect(&access).await;
+                let found = coordinator.inspect_bmc(&access).await;
                 if let Ok(inspection) = &found
                     && judge(&coordinator.world(), &access, Ok(inspection.identity.clone())) == Found::Well
                     && contradiction_is_new(&coordinator, &access, inspection.power).await

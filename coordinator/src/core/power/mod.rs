@@ -7,6 +7,7 @@
 
 mod contradiction;
 mod fake;
+mod relay;
 
 use std::fmt;
 use std::time::Duration;
@@ -18,6 +19,12 @@ use pvc_model::{Name, Node, World};
 
 pub use contradiction::is_contradicted;
 pub use fake::{BmcFault, FakeBmcs};
+pub use relay::BmcRelay;
+
+/// The rules of errors that a person must correct, and of all others.
+const RULES_OF_WRONG_SETTINGS: [&str; 5] =
+    ["bmc-password", "bmc-password-opens", "bmc-privilege", "bmc-same-identity", "bmc-same-key"];
+const OTHER_RULES: [&str; 3] = ["bmc-answers", "bmc-willing", "power-read-back"];
 
 /// Whether a host has power, as its BMC reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,19 +134,28 @@ pub enum PowerError {
     Sealed { detail: String },
     #[error("the order was withdrawn")]
     Withdrawn,
+    /// An error of another coordinator: see [`BmcRelay`].
+    #[error("{detail} (tried from {by})")]
+    Relayed { by: Name, rule: &'static str, detail: String },
 }
 
 impl PowerError {
+    pub fn relayed(by: &Name, rule: &str, detail: &str) -> Self {
+        let known = RULES_OF_WRONG_SETTINGS.into_iter().chain(OTHER_RULES).find(|known| *known == rule);
+        PowerError::Relayed {
+            by: by.clone(),
+            rule: known.unwrap_or("bmc-spoken-with"),
+            detail: detail.to_owned(),
+        }
+    }
+
     /// Whether the error needs a person to correct it. Waiting does not help.
     pub fn is_wrong(&self) -> bool {
-        matches!(
-            self,
-            PowerError::WrongPassword { .. }
-                | PowerError::AnotherIdentity { .. }
-                | PowerError::AnotherKey { .. }
-                | PowerError::Sealed { .. }
-                | PowerError::ReadOnly { .. }
-        )
+        RULES_OF_WRONG_SETTINGS.contains(&self.rule())
+    }
+
+    pub fn is_silence(&self) -> bool {
+        self.rule() == "bmc-answers"
     }
 
     /// Whether the same call may succeed a moment later. Some BMCs refuse the right password now and then.
@@ -166,6 +182,7 @@ impl PowerError {
             PowerError::AnotherKey { .. } => "bmc-same-key",
             PowerError::NotReadBack { .. } => "power-read-back",
             PowerError::NotSpoken { .. } => "bmc-spoken-with",
+            PowerError::Relayed { rule, .. } => rule,
         }
     }
 }

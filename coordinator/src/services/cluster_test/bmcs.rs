@@ -12,8 +12,8 @@ use tonic::Status;
 
 use super::run::{Problem, Run};
 use crate::core::power::{BmcAccess, PowerError, PowerState};
-use crate::services::audit::peer;
 use crate::services::hosts::in_time_of;
+use crate::services::peer::peer;
 use crate::services::shared::{Shared, name, refuse};
 
 const READINGS: usize = 10;

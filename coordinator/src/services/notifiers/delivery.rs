@@ -13,8 +13,9 @@ use super::settings::Secrets;
 use super::template;
 use crate::outside::{OutsideAnswer, OutsideError};
 use crate::services::hosts::in_time_of;
+use crate::services::peer::peer;
+use crate::services::secrets;
 use crate::services::shared::Shared;
-use crate::services::{audit, secrets};
 
 /// The name of the item that says that there is no quorum.
 pub(super) const QUORUM: &str = "quorum";
@@ -120,8 +121,7 @@ pub(super) async fn deliver_by(
     number: u64,
 ) -> Result<(), OutsideError> {
     let request = PeerNotifyRequest { notifier_uid: notifier.meta.uid.to_string(), number };
-    let call =
-        async { in_time_of(PEER_TIMEOUT, &node.meta.name, audit::peer(shared, node)?.notify(request)).await };
+    let call = async { in_time_of(PEER_TIMEOUT, &node.meta.name, peer(shared, node)?.notify(request)).await };
     match call.await.map_err(|status| OutsideError::failed(status.message()))? {
         answer if answer.problem.is_empty() => Ok(()),
         answer if answer.is_about_content => Err(OutsideError::Content(answer.problem)),
