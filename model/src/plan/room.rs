@@ -1,12 +1,10 @@
 //! One node as the planner sees it: its resources, and whether it takes VMs.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use super::{Obstacle, VCPUS_PER_CPU_MAX};
 use crate::fence::OnReturn;
 use crate::name::Name;
-use crate::network::HostNetwork;
 use crate::network::probe::cuts_guests_off;
 use crate::node::{Node, NodeFacts};
 use crate::vm::Vm;
@@ -55,9 +53,6 @@ pub(super) struct Room<'w> {
     pub closed: Option<Obstacle>,
     /// The node is being emptied. The VMs that are still here will leave it.
     pub leaving: bool,
-    /// The machine types that it supports. Empty: not reported.
-    pub machines: &'w BTreeSet<String>,
-    pub missing_bridges: &'w BTreeSet<HostNetwork>,
     /// The node has just returned from a fence, may need one for its blocked VMs, or has a broken network. It is used only if there is no other.
     pub resting: bool,
 }
@@ -75,8 +70,6 @@ impl<'w> Room<'w> {
             usage: world.node_vms(&node.meta.name).map(|there| there.usage).unwrap_or_default(),
             closed: closed(world, node),
             leaving: node.spec.maintenance || node.status.leaving.is_some() || node.is_fenced(),
-            machines: &node.status.facts.machines,
-            missing_bridges: &node.status.facts.missing_bridges,
             resting: node.status.fence.is_some()
                 || crate::hang::may_need_fence(world, node)
                 || cuts_guests_off(node),

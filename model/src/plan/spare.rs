@@ -144,8 +144,8 @@ fn certainly_fits(world: &World, table: &Table<'_>, node: &Name) -> bool {
     let mut left = u64::from(largest.vms);
     let others = table
         .complete_rooms()
-        .filter(|room| room.name != node && room.missing_bridges.is_disjoint(host_networks));
-    for room in others.filter(|room| !machines.iter().any(|one| machine::lacks(room.machines, one))) {
+        .filter(|room| room.name != node && room.facts.missing_bridges.is_disjoint(host_networks));
+    for room in others.filter(|room| !machines.iter().any(|one| machine::lacks(&room.facts.machines, one))) {
         let by_vcpus = room.vcpus_max.saturating_sub(room.usage.vcpus) / largest.vcpus.max(1);
         left = left.saturating_sub((room.free_mib() / largest.memory_mib.max(1)).min(by_vcpus.into()));
         if left == 0 {

@@ -186,10 +186,11 @@ impl<'w> Table<'w> {
             Some(closed) => return Some(closed.clone()),
             None => {}
         }
-        if machine::lacks(there.machines, &vm.machine_type) {
+        if machine::lacks(&there.facts.machines, &vm.machine_type) {
             return Some(Obstacle::Machine(vm.machine_type.clone()));
         }
-        if let Some(network) = vm.spec.host_networks().find(|network| there.missing_bridges.contains(network))
+        if let Some(network) =
+            vm.spec.host_networks().find(|network| there.facts.missing_bridges.contains(network))
         {
             return Some(Obstacle::Bridge(network));
         }
