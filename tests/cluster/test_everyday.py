@@ -1,5 +1,6 @@
 """Everyday commands whose effect is more than the user has typed."""
 
+import socket
 import subprocess
 from pathlib import Path
 
@@ -43,6 +44,18 @@ def test_a_login_leaves_an_api_token_in_its_connection(start_cluster) -> None:
         assert f"use -c {name}-login\n" in notes(f"-c {name} login alice --password-file password")
     assert pvc(f"-c {name} cluster whoami")["identity"] == "token/nagios"
     assert pvc(f"-c {name}-login cluster whoami")["identity"] == "user/alice"
+
+
+def test_a_login_leaves_a_token_that_no_coordinator_has_judged(start_cluster) -> None:
+    hosts = start_cluster("--hosts 1")
+    Path("password").write_text("long enough to pass")
+    Path("ca.pem").write_text(hosts.local("exec hv1 cat /etc/pvc/ca.pem"))
+    Path("token").write_text(pvc("token create nagios --role viewer")["secret"])
+    pvc("user add alice --role admin --password-file password")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        pvc(f"connection add nagios -a 127.0.0.1:{silent.getsockname()[1]} --token-file token --ca ca.pem --offline")
+        pvc(f"-c nagios login alice --password-file password --ca ca.pem --address {hosts.status()['hosts'][0]['address']}")
+    assert pvc("-c nagios-login cluster whoami")["identity"] == "user/alice"
 
 
 def test_the_revocation_of_a_mistyped_name_warns(start_cluster) -> None:

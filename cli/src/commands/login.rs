@@ -140,7 +140,7 @@ async fn target(cx: &Context<'_>, asked: &Login) -> Result<(String, Connection),
     };
     while let Some(known) = all.connections.get(&name) {
         let has_certificate = known.credentials.is_some() || known.key_pem.is_some();
-        let stays = has_certificate || asked.token_file.is_none() && has_api_token(&name, known).await;
+        let stays = has_certificate || asked.token_file.is_none() && may_have_api_token(&name, known).await;
         if !stays {
             break;
         }
@@ -150,9 +150,12 @@ async fn target(cx: &Context<'_>, asked: &Login) -> Result<(String, Connection),
 }
 
 /// Only the cluster can tell one from a session. Scripts may depend on it, and its secret is not shown again.
-async fn has_api_token(name: &str, connection: &Connection) -> bool {
+async fn may_have_api_token(name: &str, connection: &Connection) -> bool {
     let Ok(session) = Session::to(name, connection, Some(OLD_TOKEN_TIMEOUT), None) else { return false };
-    session.call(WhoAmIRequest {}).await.is_ok_and(|who| who.identity.starts_with("token/"))
+    match session.call(WhoAmIRequest {}).await {
+        Ok(who) => who.identity.starts_with("token/"),
+        Err(failure) => connection.token.is_some() && failure.rule != "token-valid",
+    }
 }
 
 pub async fn logout(cx: &mut Context<'_>) -> Result<(), Failure> {
