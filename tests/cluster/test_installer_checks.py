@@ -1,11 +1,24 @@
 """What the installer must notice in a site, tried without whole hosts."""
 
+import json
+import os
+import uuid
+
 import pytest
 
 from rig.paths import PROGRAMS
 from rig.process import command, pvc, refused, run
 
 pytestmark = pytest.mark.root
+
+# It answers as a host that has joined, with the files beside it, and runs nothing.
+SSH = """#!/bin/sh
+case "$*" in
+*"id -u" | *"wc -c") echo 0 ;;
+*"pvc-bootstrap survey"*) cat "$0.survey" ;;
+*"pvc-bootstrap disks"*) cat "$0.disks" ;;
+esac
+"""
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "[::1]"])
@@ -31,3 +44,29 @@ def test_a_disk_that_two_hosts_see_is_an_osd_of_one(start_cluster):
     for options in ("", "--overwrite"):
         refused(f"storage osd add hv2 {disk} --encrypt {options}", "it is not encrypted")
         refused(f"storage osd add hv3 {disk} {options}", "node hv2 has this disk too")
+
+
+@pytest.mark.long
+def test_a_replacement_with_overwrite_keeps_the_cluster_s_osds_and_wipes_others(start_cluster, tmp_path, monkeypatch):
+    site = start_cluster("--ceph")
+    (tmp_path / "ssh").write_text(SSH)
+    (tmp_path / "ssh").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    member = {"cluster": "pvc", "cluster_id": pvc("cluster status")["clusterId"], "node": "hv2"}
+    (tmp_path / "ssh.survey").write_text(json.dumps({"hostname": "hv2", "version": "1", "member": member}))
+    paths = ["/var/lib/pvc/ceph-disk.img", "/var/lib/pvc/removed.img"]
+    disks = [{"path": path, "label": path, "obstacle": "it holds data", "overwritable": True, "may_hold_osd": True} for path in paths]
+    (tmp_path / "ssh.disks").write_text(json.dumps(disks))
+    removed = site.folder / "hosts/hv2/var-lib-pvc/removed.img"
+    removed.write_text(f"bluestore block device\n{uuid.uuid4()}\n")
+    os.truncate(removed, 2 << 30)
+
+    def osds():
+        return {osd["uuid"] for osd in json.loads(site.ceph("ceph osd dump --format json"))["osds"]}
+
+    before = osds()
+    add = f"node add hv2.invalid --replace --disks {','.join(paths)}"
+    refused(add, "[device-empty]")
+    assert osds() == before
+    pvc(f"{add} --overwrite")
+    assert osds() > before and len(osds()) == len(before) + 1

@@ -20,8 +20,24 @@ pub struct Consent<'a> {
     pub keeps_osds: bool,
 }
 
-/// By node and device: the disk in words, with its host and its data.
-pub type Wiped = BTreeMap<(String, String), String>;
+impl Consent<'_> {
+    /// What happens to a disk that may stay an OSD. Only Ceph knows whether that OSD was removed, or is another cluster's.
+    fn for_osd(&self, node: &str, disk: &Disk) -> Option<Wipe> {
+        let is_wiped = self.keeps_osds && self.to_all && disk.may_hold_osd && disk.overwritable;
+        let described = format!("{node}: {}: it holds an OSD", disk.label);
+        is_wiped.then_some(Wipe { described, spares_own_osd: true })
+    }
+}
+
+pub struct Wipe {
+    /// The disk in words, with its host and its data.
+    pub described: String,
+    /// If the cluster has the OSD on the disk, it takes that back instead.
+    pub spares_own_osd: bool,
+}
+
+/// By node and device.
+pub type Wiped = BTreeMap<(String, String), Wipe>;
 
 pub async fn examine(
     cx: &mut Context<'_>,
@@ -43,7 +59,9 @@ pub async fn examine(
                 findings.add(host.name(), problem, "name it once, and better none that several hosts see");
                 continue;
             }
+            let key = (host.name().to_owned(), disk.path.clone());
             if disk.obstacle.is_empty() || disk.is_osd || consent.keeps_osds && disk.may_hold_osd {
+                wiped.extend(consent.for_osd(host.name(), &disk).map(|wipe| (key, wipe)));
                 continue;
             }
             let problem = format!("{}: {}", disk.label, disk.obstacle);
@@ -52,7 +70,7 @@ pub async fn examine(
             if !disk.overwritable {
                 findings.add(host.name(), problem, "name another disk");
             } else if is_confirmed || is_interactive(cx) && cx.io.ask(&format!("{described}. Wipe it?")) {
-                wiped.insert((host.name().to_owned(), disk.path), described);
+                wiped.insert(key, Wipe { described, spares_own_osd: false });
             } else {
                 findings.add(host.name(), problem, "name another disk; --overwrite wipes this one");
             }
@@ -63,7 +81,11 @@ pub async fn examine(
 
 /// Lines for the plan.
 pub fn warnings(wiped: &Wiped) -> String {
-    wiped.values().map(|disk| format!("warning: {disk}. It will be wiped\n")).collect()
+    let line = |wipe: &Wipe| {
+        let unless = if wipe.spares_own_osd { ", unless this cluster still has that OSD" } else { "" };
+        format!("warning: {}. It will be wiped{unless}\n", wipe.described)
+    };
+    wiped.values().map(line).collect()
 }
 
 /// Ceph accepts no monitor and no OSD of an older release than all its monitors have.
@@ -77,5 +99,27 @@ pub fn check_release(findings: &mut Findings, host: &Host, oldest_monitor: Optio
             problem,
             "upgrade its Debian; or use it as a hypervisor without disks for Ceph",
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replacement_wipes_an_osd_only_with_overwrite_and_if_the_cluster_lacks_it() {
+        let plan = |to_all: bool, keeps_osds: bool, overwritable: bool| {
+            let disk =
+                Disk { label: "/dev/sdb".to_owned(), may_hold_osd: true, overwritable, ..Disk::default() };
+            let wipe = Consent { to_all, earlier: &[], keeps_osds }.for_osd("hv2", &disk);
+            warnings(&Wiped::from_iter(wipe.map(|wipe| (("hv2".to_owned(), "/dev/sdb".to_owned()), wipe))))
+        };
+        assert_eq!(
+            plan(true, true, true),
+            "warning: hv2: /dev/sdb: it holds an OSD. It will be wiped, unless this cluster still has that OSD\n"
+        );
+        assert_eq!(plan(false, true, true), "");
+        assert_eq!(plan(true, false, true), "", "a creation that is continued keeps its OSDs");
+        assert_eq!(plan(true, true, false), "", "it is in use");
     }
 }

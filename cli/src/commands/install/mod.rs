@@ -81,7 +81,7 @@ pub async fn create(cx: &mut Context<'_>, create: Create) -> Result<(), Failure>
     let confirmed = settings.wiped_disks.clone().unwrap_or_default();
     let consent = Consent { to_all: create.overwrite, earlier: &confirmed, keeps_osds: false };
     plan.wiped = disks::examine(cx, &mut findings, &hosts, &plan.disks, consent).await;
-    for disk in plan.wiped.values().filter(|disk| !confirmed.contains(disk)) {
+    for disk in plan.wiped.values().map(|wipe| &wipe.described).filter(|disk| !confirmed.contains(disk)) {
         settings.wiped_disks.get_or_insert_default().push(disk.clone());
     }
     check_choices(&mut findings, &plan, &hosts, probed).await;

@@ -16,6 +16,8 @@ use crate::failure::{Exit, Failure};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(180);
+/// The rule by which `pvc storage osd add` refuses a disk that holds no OSD of the cluster, and is not empty.
+const HOLDS_OTHER_DATA: &str = "[device-empty]";
 
 pub struct Pvc<'a> {
     /// `None`: this program, on this machine.
@@ -122,11 +124,18 @@ impl Pvc<'_> {
     ) -> Result<(), Failure> {
         for key @ (node, disk) in disks {
             progress(cx, format!("giving {disk} of {node} to Ceph"));
-            let overwrite: &[&str] = if wiped.contains_key(key) { &["--overwrite"] } else { &[] };
-            if let Some(host) = hosts.iter().find(|host| host.name() == node && wiped.contains_key(key)) {
+            let add = ["storage", "osd", "add", node.as_str(), disk.as_str()];
+            let wipe = wiped.get(key);
+            if wipe.is_none_or(|wipe| wipe.spares_own_osd) {
+                let Err(failure) = self.run(&add).await else { continue };
+                if wipe.is_none() || !failure.detail.contains(HOLDS_OTHER_DATA) {
+                    return Err(failure);
+                }
+            }
+            if let Some(host) = hosts.iter().find(|host| host.name() == node) {
                 host.require_same_boot(disk).await?;
             }
-            self.run(&[&["storage", "osd", "add", node, disk], overwrite].concat()).await?;
+            self.run(&[&add[..], &["--overwrite"]].concat()).await?;
         }
         Ok(())
     }
