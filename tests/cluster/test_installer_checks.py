@@ -35,6 +35,13 @@ def test_an_address_is_unused_although_the_kernel_remembers_its_last_holder():
     assert command("unshare", "--net", "sh", "-c", script).split() == ["10.0.0.250"]
 
 
+def test_qemu_and_the_gateway_reach_their_files_whatever_the_umask_is():
+    host = "for place in /etc /run /var/lib; do mount -t tmpfs none $place || exit; done && ip link set lo up"
+    init = f"{PROGRAMS}/pvc-bootstrap init --address 127.0.0.1 --node hv1 --virt-type qemu --no-start"
+    script = f"{host} && umask 077 && {init} >&2 && stat -c %a /etc/pvc /etc/pki /etc/pki/qemu /etc/pvc/ca"
+    assert command("unshare", "--mount", "--net", "sh", "-c", script).split() == ["755", "755", "755", "700"]
+
+
 @pytest.mark.long
 def test_a_disk_that_two_hosts_see_is_an_osd_of_one(start_cluster):
     site = start_cluster("--ceph")
