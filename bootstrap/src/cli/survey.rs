@@ -136,6 +136,7 @@ fn described(disk: &Device) -> Value {
         "is_osd": is_osd && (may_hold_osd || !disk.overwritable),
         "may_hold_osd": may_hold_osd,
         "wwn": disk.wwn,
+        "serial": disk.serial,
     })
 }
 

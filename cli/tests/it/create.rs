@@ -9,6 +9,7 @@ use pvc_process::Cmd;
 use crate::home::Home;
 
 /// It answers as hosts with a used disk, and runs nothing. Once the cluster exists, their boot ID is `$LATER_BOOT`.
+/// The disks have one WWN, and with `$SERIAL` also one serial number.
 const SSH: &str = r#"#!/bin/sh
 echo "$*" >> "$HOME/commands"
 case "$*" in *hv2.invalid*) n=2 ;; *) n=1 ;; esac
@@ -18,7 +19,8 @@ case "$*" in
 */boot_id) if [ -e "$HOME/created" ]; then echo "$LATER_BOOT"; else echo first; fi ;;
 *"pvc-bootstrap survey"*) printf '{"hostname": "hv%s", "version": "1",
     "addresses": [{"address": "192.0.2.%s", "prefix": 24, "device": "eno1", "default_route": true}]}' $n $n ;;
-*"pvc-bootstrap disks"*) echo '[{"path": "/dev/sdb", "obstacle": "it has a file system", "overwritable": true}]' ;;
+*"pvc-bootstrap disks"*) printf '[{"path": "/dev/sdb", "obstacle": "it has a file system", "overwritable": true,
+    "wwn": "0x5000000000000001", "serial": "%s"}]' "${SERIAL:-S$n}" ;;
 *"pvc-bootstrap init"*) : > "$HOME/created" ;;
 *"storage status") echo '{"ceph": {"monitors": ["hv1"]}}' ;;
 *"osd add"*) echo "error: the test ends here" >&2; exit 1 ;;
@@ -26,19 +28,34 @@ case "$*" in
 esac
 "#;
 
+/// Returns the messages.
+async fn create(home: &Home, variable: &str, value: &str) -> String {
+    fs::set_permissions(home.write("ssh", SSH), Permissions::from_mode(0o755)).unwrap();
+    let words = "cluster create hv1.invalid hv2.invalid --yes --overwrite --storage ceph --disks /dev/sdb \
+                 --floating-address none --web none --image none";
+    let pvc = Cmd::new(env!("CARGO_BIN_EXE_pvc")).args(words.split(' ')).env(variable, value);
+    let pvc = pvc.env("HOME", home.path("")).env("PATH", home.path(""));
+    let ran = pvc.accept_codes(0..=9).run(Duration::from_secs(60)).await.unwrap();
+    ran.stderr_text().into_owned()
+}
+
 #[tokio::test]
 async fn no_disk_is_wiped_on_a_host_that_has_booted_since_it_was_examined() {
     for (later_boot, is_wiped) in [("first", true), ("second", false)] {
         let home = Home::new();
-        fs::set_permissions(home.write("ssh", SSH), Permissions::from_mode(0o755)).unwrap();
-        let words = "cluster create hv1.invalid hv2.invalid --yes --overwrite --storage ceph --disks /dev/sdb \
-                     --floating-address none --web none --image none";
-        let pvc = Cmd::new(env!("CARGO_BIN_EXE_pvc")).args(words.split(' ')).env("LATER_BOOT", later_boot);
-        let pvc = pvc.env("HOME", home.path("")).env("PATH", home.path(""));
-        let ran = pvc.accept_codes(0..=9).run(Duration::from_secs(60)).await.unwrap();
-        let stderr = ran.stderr_text();
+        let stderr = create(&home, "LATER_BOOT", later_boot).await;
         assert_eq!(stderr.contains("it has booted since /dev/sdb"), !is_wiped, "{stderr}");
         let commands = fs::read_to_string(home.path("commands")).unwrap();
         assert_eq!(commands.contains("osd add hv1 /dev/sdb --overwrite"), is_wiped, "{stderr}");
+    }
+}
+
+#[tokio::test]
+async fn disks_with_one_wwn_are_the_same_only_with_one_serial_number() {
+    for (serial, is_same) in [("S1", true), ("", false)] {
+        let home = Home::new();
+        let stderr = create(&home, "SERIAL", serial).await;
+        assert_eq!(stderr.contains("is the same disk as /dev/sdb of hv1"), is_same, "{stderr}");
+        assert_eq!(home.path("created").exists(), !is_same, "{stderr}");
     }
 }

@@ -47,14 +47,16 @@ pub async fn examine(
     consent: Consent<'_>,
 ) -> Wiped {
     let mut wiped = Wiped::new();
-    let mut by_wwn: BTreeMap<String, String> = BTreeMap::new();
+    let mut places: BTreeMap<String, String> = BTreeMap::new();
     for host in hosts.iter().filter(|host| host.survey.can_inspect()) {
         let own = disks.iter().filter(|(node, _)| node == host.name()).map(|(_, path)| path.as_str());
         let words: Vec<&str> = ["pvc-bootstrap", "disks"].into_iter().chain(own).collect();
         let examined: Vec<Disk> = findings.take(host.ssh.json(&words).await).unwrap_or_default();
         for disk in examined {
             let place = format!("{} of {}", disk.path, host.name());
-            if let Some(other) = by_wwn.insert(disk.wwn.clone(), place).filter(|_| !disk.wwn.is_empty()) {
+            // Some firmware gives all its disks one WWN.
+            let identity = format!("{} {}", disk.wwn, disk.serial);
+            if let Some(other) = places.insert(identity, place).filter(|_| !disk.wwn.is_empty()) {
                 let problem = format!("{} is the same disk as {other}", disk.label);
                 findings.add(host.name(), problem, "name it once, and better none that several hosts see");
                 continue;

@@ -87,6 +87,7 @@ pub struct Disk {
     pub may_hold_osd: bool,
     /// The same on all hosts that see this disk. Empty: it has none.
     pub wwn: String,
+    pub serial: String,
 }
 
 #[derive(Debug, Deserialize)]
