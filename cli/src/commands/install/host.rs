@@ -239,6 +239,18 @@ fn check(findings: &mut Findings, surveys: &[&Survey]) {
         if surveys[..index].iter().any(|other| other.hostname == *name) {
             findings.add(name, "two hosts have this name", "change one with `hostnamectl hostname`");
         }
+        // The disks of this host would be examined, and those of the node with its name wiped.
+        if let Some(member) = survey.member.as_ref().filter(|member| member.node != *name) {
+            let problem = format!(
+                "it is node {} of the cluster {}, but has another host name",
+                member.node, member.cluster
+            );
+            findings.add(
+                name,
+                problem,
+                format!("if it is that node: `hostnamectl hostname {}`", member.node),
+            );
+        }
         let skew = (survey.seconds - surveys[0].seconds).abs();
         if skew > CLOCK_SKEW_SECONDS_MAX {
             let problem = format!("its clock differs by {skew} s from that of {}", surveys[0].hostname);
@@ -263,6 +275,20 @@ mod tests {
         let report = json!({"hostname": "a", "addresses": both.map(address), "checks": both.map(check)});
         let survey: Survey = serde_json::from_value(report).unwrap();
         assert_eq!(survey.warnings(|own| own.address.to_string() == both[0]), ["a: address: 10.0.0.5"]);
+    }
+
+    #[test]
+    fn a_member_is_not_taken_for_the_node_with_its_host_name() {
+        let refusal = |hostname: &str| {
+            let member = json!({"cluster": "site", "cluster_id": "c-1", "node": "hv3"});
+            let survey: Survey =
+                serde_json::from_value(json!({"hostname": hostname, "member": member})).unwrap();
+            let mut findings = Findings::default();
+            check(&mut findings, &[&survey]);
+            findings.refuse("so").err().map(|failure| failure.detail)
+        };
+        assert_eq!(refusal("hv3"), None);
+        assert!(refusal("hv2").unwrap().contains("it is node hv3 of the cluster site"));
     }
 
     #[test]
