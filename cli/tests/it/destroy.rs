@@ -13,6 +13,7 @@ const SSH: &str = r#"#!/bin/sh
 echo "$*" >> "$HOME/commands"
 case "$*" in
 *"id -u" | *"wc -c") echo 0 ;;
+*hv2.invalid*/kernel/hostname) echo hv2 ;;
 *"destroy plan") echo '{"cluster": "site", "cluster_id": "c1", "node": "hv1", "is_coordinator": true, "disks": [], "vms": []}' ;;
 *"$FAILING") echo "error: no answer in time" >&2; exit 1 ;;
 *"cluster status") echo '{"clusterId": "c1"}' ;;
@@ -37,4 +38,18 @@ async fn a_cluster_that_answers_only_in_part_is_not_taken_for_dead() {
         let commands = fs::read_to_string(home.path("commands")).unwrap();
         assert_eq!(commands.contains("destroy stop"), is_dead, "{failing}: {commands}");
     }
+}
+
+#[tokio::test]
+async fn an_unfinished_creation_is_forgotten_in_any_order_of_the_hosts() {
+    let home = Home::new();
+    fs::set_permissions(home.write("ssh", SSH), Permissions::from_mode(0o755)).unwrap();
+    fs::create_dir(home.path("pvc")).unwrap();
+    let kept = "pvc/create-hv1.invalid.toml";
+    home.write(kept, "");
+    let words = ["cluster", "destroy", "hv2.invalid", "hv1.invalid", "--confirm", "site"];
+    let pvc = Cmd::new(env!("CARGO_BIN_EXE_pvc")).args(words).env("FAILING", "node list");
+    let pvc = pvc.env("HOME", home.path("")).env("XDG_CONFIG_HOME", home.path("")).env("PATH", home.path(""));
+    pvc.run(Duration::from_secs(60)).await.unwrap();
+    assert!(!home.path(kept).exists());
 }

@@ -93,7 +93,10 @@ pub async fn destroy(cx: &mut Context<'_>, destroy: Destroy) -> Result<(), Failu
     printed.lines().filter(|line| line.starts_with("warning: ")).for_each(|line| cx.io.note(line));
     let sentence = if ends_cluster {
         forget(&first.cluster_id)?;
-        Kept::of(&destroy.hosts)?.forget()?;
+        // An unfinished creation may have had the hosts in another order.
+        for host in &destroy.hosts {
+            Kept::of(std::slice::from_ref(host))?.forget()?;
+        }
         format!("The cluster {name} is destroyed. Its hosts can form a new one.")
     } else {
         format!(
