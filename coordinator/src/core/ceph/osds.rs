@@ -157,8 +157,14 @@ impl Ceph<'_> {
         Ok(answer.osdid)
     }
 
+    /// An OSD that is marked out here stays so, also if it is down and starts again.
     pub async fn set_osd_in(&self, id: u32, is_in: bool) -> Result<(), CephError> {
-        self.tell(json!({"prefix": if is_in { "osd in" } else { "osd out" }, "ids": [id.to_string()]})).await
+        let command = |prefix: &str| json!({"prefix": prefix, "ids": [id.to_string()]});
+        // `osd out` does nothing to an OSD that is out already. Only `osd in` clears the flag that lets it return.
+        if !is_in && self.osd_map().await?.osds.iter().any(|osd| osd.id == id && osd.is_auto_out()) {
+            self.tell(command("osd in")).await?;
+        }
+        self.tell(command(if is_in { "osd in" } else { "osd out" })).await
     }
 
     /// Fails if any data would be lost with the OSD, or would have fewer copies.
@@ -249,6 +255,20 @@ mod tests {
 
     use super::super::FakeCeph;
     use super::*;
+
+    #[tokio::test]
+    async fn only_an_osd_that_ceph_has_marked_out_is_marked_in_first() {
+        let fake = FakeCeph::default();
+        let osd =
+            |id: u32, state: &str| json!({"osd": id, "uuid": "", "up": 0, "up_from": 1, "state": [state]});
+        fake.set_answer("osd dump", json!({"epoch": 2, "osds": [osd(3, "autoout"), osd(4, "exists")]}));
+        let ceph = fake.client();
+        fake.deny(Some("osd in"));
+        assert!(ceph.set_osd_in(3, false).await.is_err());
+        ceph.set_osd_in(4, false).await.expect("it is only marked out");
+        fake.deny(Some("osd out"));
+        assert!(ceph.set_osd_in(3, false).await.is_err(), "it must not stay in");
+    }
 
     #[tokio::test]
     async fn an_osd_with_data_is_not_expendable_although_the_command_succeeds() {

@@ -27,11 +27,18 @@ pub struct MappedOsd {
     up: u8,
     /// The epoch of its last start.
     pub up_from: u64,
+    #[serde(default)]
+    state: Vec<String>,
 }
 
 impl MappedOsd {
     pub fn is_up(&self) -> bool {
         self.up != 0
+    }
+
+    /// Ceph itself has marked it out, and marks it in again at its next start.
+    pub fn is_auto_out(&self) -> bool {
+        self.state.iter().any(|state| state == "autoout")
     }
 }
 
