@@ -8,13 +8,14 @@ use super::leave;
 use crate::Revision;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
-use crate::fence::OnReturn;
+use crate::fence::{OnReturn, may_run_on};
 use crate::guard::Isolation;
 use crate::leaving::OnShutdown;
 use crate::name::Name;
 use crate::node::{Node, NodeFacts, NodeRole, NodeSpec, NodeStatus, Reachability};
 use crate::rejection::Rejection;
 use crate::vm::Vm;
+use crate::volume::VolumePhase;
 use crate::world::World;
 
 /// Changes of a node's settings. None: unchanged.
@@ -61,6 +62,7 @@ pub(super) fn delete(
     let held: Vec<_> = world
         .vms_concerning(name)
         .filter(|vm| vm.placed_on(name) || vm.migration.as_ref().is_some_and(|m| m.to == *name))
+        .filter(|vm| !is_removal_stuck(world, vm, node))
         .map(|vm| vm.meta.name.to_string())
         .collect();
     if !held.is_empty() {
@@ -100,12 +102,27 @@ pub(super) fn delete(
             draft.put_vm(vm);
         }
     }
+    for stuck in world.vms_placed_on(name) {
+        let vm = Vm { placement: None, observed: None, ..Vm::clone(&draft.world.vms[&stuck.meta.name]) };
+        draft.put_vm(vm);
+    }
     Ok(draft.finish())
+}
+
+/// Whether the VM's removal waits for this unreachable node to delete a local disk. If the host is dead, only the node's removal ends
+/// that wait.
+fn is_removal_stuck(world: &World, vm: &Vm, node: &Node) -> bool {
+    let name = &node.meta.name;
+    let awaits_node = world.local_volumes(vm).any(|volume| {
+        volume.status.phase == VolumePhase::Deleting && volume.spec.node.as_ref() == Some(name)
+    });
+    awaits_node && !node.is_reachable() && !may_run_on(world, vm, name)
 }
 
 /// A VM that should run leaves a silent node only by its recovery, and that leaves out failed VMs.
 fn how_to_empty(node: &Node) -> String {
-    let steps = "`pvc vm stop VM` for those that have failed or wait, then `pvc vm move VM -t NODE`";
+    let steps = "`pvc vm stop VM` for those that have failed or wait, then `pvc vm move VM -t NODE`; \
+                 local disks can't move, so remove them or their VM";
     if node.is_fenced() {
         steps.to_owned()
     } else if node.is_reachable() {

@@ -168,6 +168,30 @@ fn a_vm_never_runs_without_its_disk() {
 }
 
 #[test]
+fn the_removal_of_a_dead_node_ends_that_of_its_vms_with_local_disks() {
+    let remove_vm = || DeleteVm { name: name("a"), delete_volumes: true, expected_revision: 0 };
+    let remove_node = || DeleteNode { name: name("hv2"), expected_revision: 0 };
+    let mut c = transferring();
+    c.tells("hv1", "a", Arrived);
+    c.work_volumes();
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+
+    let mut alive = c.clone();
+    alive.ok(remove_vm());
+    assert_eq!(alive.rule(remove_node()), "node-must-be-empty", "it can still delete the disk");
+
+    c.unreachable("hv2");
+    c.ok(FenceNode { name: name("hv2"), confirmed_off: true, force: false });
+    assert_eq!(c.rule(remove_node()), "node-must-be-empty");
+    let task = begin(&mut c, remove_vm());
+    c.ok(remove_node());
+    c.ok(AssignVolumeWorker { name: name("root") });
+    assert_eq!(c.world.tasks[&task].state, TaskState::Succeeded);
+    assert!(c.world.vms.is_empty() && c.world.volumes.is_empty());
+}
+
+#[test]
 fn a_node_that_takes_no_new_vms_starts_those_whose_disks_it_has() {
     let mut c = cluster();
     c.ok(CreateVm { name: name("new"), spec: VmSpec { disks: vec![disk("other", GIB)], ..spec() } });
