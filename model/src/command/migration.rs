@@ -5,6 +5,7 @@
 //! Preparing ──────────────▶ Transferring ──────────────────────────▶ placed at the target
 //!     │ target FAILED            │ source FAILED (guest runs on there)
 //!     │ cancel, 60 s             │ both ABSENT (guest lost)
+//!     │ guest ended              │
 //!     ▼                          ▼
 //!  placed at the source       placed at the source
 //! ```

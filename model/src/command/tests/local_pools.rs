@@ -80,6 +80,19 @@ fn a_failed_migration_deletes_only_the_copy() {
 }
 
 #[test]
+fn a_guest_that_ends_before_the_transfer_is_not_lost() {
+    let mut c = cluster();
+    let before = data(&c);
+    let task = begin(&mut c, to("hv2"));
+    c.work_volumes();
+    c.sees("a", ObservedPhase::Backoff);
+    assert_eq!(c.world.tasks[&task].state, TaskState::Failed);
+    c.work_volumes();
+    assert_eq!((data(&c), c.world.volumes.len()), (before, 1));
+    assert!(c.vm("a").should_run() && c.vm("a").migration.is_none());
+}
+
+#[test]
 fn a_target_without_room_has_the_source_end_the_migration() {
     for (outcome, state, node) in [(Failed, TaskState::Failed, "hv1"), (Arrived, TaskState::Succeeded, "hv2")]
     {

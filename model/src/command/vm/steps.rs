@@ -205,7 +205,7 @@ fn relocate(
     }
 }
 
-/// Reports of the two nodes drive a live migration. This function only handles timeouts and cancellation.
+/// Reports of the two nodes drive a live migration. This function only handles timeouts, cancellation and an early end of the guest.
 fn live(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     let name = &task.meta.name;
     let Some(migration) = vm.migration.as_ref().filter(|m| m.task == *name) else {
@@ -214,6 +214,10 @@ fn live(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     match migration.phase {
         MigrationPhase::Preparing if task.cancel_requested => {
             end_at_source(draft, vm, TaskState::Cancelled, "before anything was moved");
+        }
+        // In the transfer, a missing guest would count as lost, and one with local disks would stay off.
+        MigrationPhase::Preparing if !vm.has_guest() => {
+            end_at_source(draft, vm, TaskState::Failed, "its guest ended before anything was moved");
         }
         MigrationPhase::Preparing => {
             let waited_ms = draft.context.now.millis_since(task.stage_since);

@@ -7,7 +7,7 @@ use pvc_model::vm::{Migration, MigrationPhase, Placement, Power};
 use pvc_model::{Name, Vm};
 
 use super::{Action, BRIDGE_LOOK, DecisionInput, Verdict, bridge_wait};
-use crate::agent::memory::{Receiving, Sending, VmMemory};
+use crate::agent::memory::{Doing, Receiving, Sending, VmMemory};
 use crate::hypervisor::{GuestState, MigrationOrder, Stamp};
 
 /// The source reports first that a guest has arrived, because it knows the cost of the migration. If it reports nothing
@@ -43,6 +43,8 @@ pub(super) fn send(
         }
         (Some(_), Some(Sending::UnderWay)) if migration.cancel => verdict.action = Action::CancelMigration,
         (_, Some(Sending::UnderWay)) => {}
+        // A restart began before the transfer. Its guest would be sent after the leader has given the migration up.
+        (None, _) if memory.doing == Some(Doing::Start) => {}
         (None, _) => verdict.word = word(MigrationEvent::Absent, ""),
         (Some(guest), _) if guest.outgoing && migration.cancel => verdict.action = Action::CancelMigration,
         (Some(guest), None) if guest.outgoing => {

@@ -14,7 +14,7 @@ use super::leader::Leader;
 use super::{name, spec};
 use crate::agent::changes::{Outcome, Wanted};
 use crate::agent::decide::{Action, DecisionInput, Verdict, decide};
-use crate::agent::memory::{Receiving, Sending, VmMemory};
+use crate::agent::memory::{Doing, Receiving, Sending, VmMemory};
 use crate::hypervisor::{Guest, GuestState, Stamp};
 
 /// A VM that runs on hv1. hv2 has been asked whether it can receive it.
@@ -117,6 +117,17 @@ fn the_target_watches_the_room_for_local_disks_until_the_guest_has_arrived() {
     assert_eq!(verdict.action, Action::Nothing, "it may be about to run");
     assert_eq!(verdict.word.map(|word| word.event), Some(MigrationEvent::Failed));
     assert!(decided(&vm, Some(&guest(&vm, false, 2)), &mut memory).word.is_none());
+}
+
+#[test]
+fn the_source_reports_no_absence_while_it_restarts_the_guest() {
+    let (mut vm, _) = on_its_way();
+    vm.migration.as_mut().expect("it is on its way").phase = MigrationPhase::Transferring;
+    let mut memory = VmMemory::default();
+    for (doing, expected) in [(Some(Doing::Start), None), (None, Some(MigrationEvent::Absent))] {
+        memory.doing = doing;
+        assert_eq!(decided_by("hv1", &vm, None, &mut memory).word.map(|word| word.event), expected);
+    }
 }
 
 #[test]
