@@ -46,8 +46,8 @@ pub(in crate::command) fn set_nodes(
     pool.meta.updated = context.now;
     let is_left_out = |node: Option<&Name>| node.is_some_and(|node| !pool.spec.is_on(node));
     refuse_volumes(world, name, |volume| {
-        let user = world.volume_user(&volume.meta.name).and_then(|user| world.vms.get(user));
-        is_left_out(volume.spec.node.as_ref()) || is_left_out(user.and_then(|user| user.runs_on()))
+        let users = world.users_of_volume(&volume.meta.name).filter_map(|user| world.vms.get(user));
+        is_left_out(volume.spec.node.as_ref()) || users.flat_map(|user| user.seats()).any(is_left_out)
     })?;
     let mut draft = Draft::new(world, format!("modify storage pool {name}"), context);
     draft.put(Object::Pool(pool));

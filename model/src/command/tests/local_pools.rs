@@ -268,6 +268,20 @@ fn what_does_not_fit_the_pools_is_refused() {
 }
 
 #[test]
+fn a_pool_stays_on_the_target_of_a_migration() {
+    let only_on_hv1 = || SetPoolNodes { name: name("nfs"), nodes: [name("hv1")].into() };
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    c.ok(pool(PoolKind::Directory, "nfs"));
+    c.ok(CreateVm { name: name("a"), spec: VmSpec { disks: vec![disk("root", GIB)], ..spec() } });
+    c.work_volumes();
+    c.running_as_made("a", "hv1");
+    c.ok(to("hv2"));
+    assert_eq!(c.rule(only_on_hv1()), "pool-empty");
+    c.tells("hv2", "a", Failed);
+    c.ok(only_on_hv1());
+}
+
+#[test]
 fn qemu_7_gets_no_scsi_disk_with_an_io_thread() {
     let mut c = cluster();
     let mut vm = c.vm("a");
