@@ -79,6 +79,20 @@ def test_a_rollback_resumes_the_saved_memory_also_after_a_rename(start_cluster):
     resumes("database")
 
 
+def test_a_guest_that_resumes_from_its_memory_gets_a_disk_that_was_added_after_the_rollback(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    start("db", "db:4M")
+    pvc("vm snapshot add db before --memory")
+    pvc("vm stop db")
+    pvc("vm snapshot rollback db before")
+    volume("add tools 4M")
+    pvc("vm disk add db tools,ro")
+    pvc("vm start db")
+    assert hosts.local("exec hv1 virsh domstate --reason db").strip() in ("running (restored)", "running (unpaused)")
+    image = os.path.basename(hosts.image("tools"))
+    wait_for("the hot-plug", lambda: image in hosts.local("exec hv1 virsh domblklist db"), within=60)
+
+
 def test_a_rollback_without_room_leaves_the_vm_as_it_was(start_cluster):
     hosts = start_cluster("--hosts 1")
     hosts.local("exec hv1 mkdir /var/lib/pvc/small")

@@ -20,7 +20,7 @@ use crate::storage::DiskSource;
 
 /// The result of some work on a guest.
 pub(super) enum GuestDone {
-    Started(Result<(), HypervisorError>),
+    Started(Result<Launch, HypervisorError>),
     /// The start waits for the VM's disks, for this reason.
     Stalled(String),
     Other,
@@ -35,6 +35,12 @@ pub(super) enum GuestDone {
     DiskMoved(DiskMoveReport),
     /// The guest's NICs were compared with these. The text says what is still wrong with them.
     Nics(Vec<Nic>, String, Option<LivePci>),
+}
+
+pub(super) enum Launch {
+    Booted,
+    /// From the memory of a snapshot, and so with the devices of then.
+    Resumed,
 }
 
 impl Agent {
@@ -277,7 +283,11 @@ impl Agent {
                 memory.doing = None;
                 memory.firmware.start_tried();
                 match outcome {
-                    Ok(()) => memory.saw_running(now),
+                    Ok(Launch::Booted) => memory.saw_running(now),
+                    Ok(Launch::Resumed) => {
+                        memory.changes.started(Some(Wanted::default()));
+                        memory.saw_running(now);
+                    }
                     Err(HypervisorError::AlreadyHere { .. }) => memory.stalled = None,
                     // Nothing was attempted.
                     Err(error @ HypervisorError::Unreachable { .. }) => memory.stall(now, error.to_string()),
@@ -328,22 +338,22 @@ async fn start(
     vm: &Vm,
     volumes: &[Option<Volume>],
     spec: &GuestSpec,
-) -> Result<(), HypervisorError> {
+) -> Result<Launch, HypervisorError> {
     let taken = attach::memory(&deps.pools.now(), vm, volumes, &spec.disks).await;
     let memory = taken.map_err(|error| HypervisorError::Refused {
         request: "look for the memory of its snapshot",
         detail: error.to_string(),
     })?;
-    let Some(memory) = memory else { return deps.hypervisor.start(spec).await };
+    let Some(memory) = memory else { return deps.hypervisor.start(spec).await.map(|()| Launch::Booted) };
     let went_on = deps.hypervisor.go_on_from(spec, &memory).await;
     // What stays is only in the way, and is deleted with the VM.
     drop(tokio::fs::remove_file(&memory).await);
     match went_on {
         Err(error @ (HypervisorError::Refused { .. } | HypervisorError::Render { .. })) => {
             tracing::warn!(vm = %vm.meta.name, %error, "the guest can't resume from the memory of its snapshot; booting it");
-            deps.hypervisor.start(spec).await
+            deps.hypervisor.start(spec).await.map(|()| Launch::Booted)
         }
-        went_on => went_on,
+        went_on => went_on.map(|()| Launch::Resumed),
     }
 }
 
