@@ -17,6 +17,7 @@ use crate::rejection::Rejection;
 use crate::vm::Vm;
 use crate::volume::VolumePhase;
 use crate::world::World;
+use crate::written::listed;
 
 /// Changes of a node's settings. None: unchanged.
 pub(super) struct NodePatch {
@@ -75,6 +76,7 @@ pub(super) fn delete(
         )
         .help(how_to_empty(node)));
     }
+    refuse_local_volumes(world, node)?;
     super::rule::refuse_named_node(world, name)?;
     if node.spec.role == NodeRole::Coordinator {
         return Err(Rejection::precondition("node-must-not-vote", subject, "it is a coordinator")
@@ -107,6 +109,24 @@ pub(super) fn delete(
         draft.put_vm(vm);
     }
     Ok(draft.finish())
+}
+
+/// They would leave the cluster with the node. A VM that was never started is placed nowhere, so it does not hold the node. Those of
+/// a fenced node count as lost.
+fn refuse_local_volumes(world: &World, node: &Node) -> Result<(), Rejection> {
+    let name = &node.meta.name;
+    let own = world.volumes.values().filter(|volume| {
+        volume.spec.node.as_ref() == Some(name)
+            && matches!(volume.status.phase, VolumePhase::Creating | VolumePhase::Ready)
+    });
+    let volumes: Vec<&Name> = own.map(|volume| &volume.meta.name).collect();
+    if volumes.is_empty() || node.is_fenced() {
+        return Ok(());
+    }
+    let detail = format!("only it has these volumes: {}", listed(volumes));
+    Err(Rejection::precondition("node-must-be-empty", format!("node/{name}"), detail).help(format!(
+        "move them to a shared pool, or remove them; if its host is dead: pvc node fence {name} --confirm-off"
+    )))
 }
 
 /// Whether the VM's removal waits for this unreachable node to delete a local disk. If the host is dead, only the node's removal ends

@@ -181,6 +181,26 @@ fn a_vm_never_runs_without_its_disk() {
 }
 
 #[test]
+fn only_a_fenced_node_is_removed_with_the_only_copy_of_a_volume() {
+    let remove_node = || DeleteNode { name: name("hv2"), expected_revision: 0 };
+    let mut c = cluster();
+    let spec = VolumeSpec { node: Some(name("hv2")), ..VolumeSpec::new(name("fast"), GIB) };
+    c.ok(CreateVolume { name: name("data"), spec });
+    c.work_volumes();
+    assert_eq!(c.rule(remove_node()), "node-must-be-empty");
+
+    let mut dead = c.clone();
+    dead.unreachable("hv2");
+    assert_eq!(dead.rule(remove_node()), "node-must-be-empty", "it may only be off");
+    dead.ok(FenceNode { name: name("hv2"), confirmed_off: true, force: false });
+    dead.ok(remove_node());
+
+    c.ok(DeleteVolume { name: name("data"), expected_revision: 0 });
+    c.work_volumes();
+    c.ok(remove_node());
+}
+
+#[test]
 fn the_removal_of_a_dead_node_ends_that_of_its_vms_with_local_disks() {
     let remove_vm = || DeleteVm { name: name("a"), delete_volumes: true, expected_revision: 0 };
     let remove_node = || DeleteNode { name: name("hv2"), expected_revision: 0 };
