@@ -49,6 +49,10 @@ pub fn of_task(world: &World, task: &Task) -> Vec<Claim> {
             unfinished(task, vm).into_iter().chain(own_volumes(world, task)).collect()
         }
         TaskKind::VmExport { off_at, .. } => reading(world, task, vm, off_at.is_some()),
+        // It starts nothing any more, and may wait for a dead host. So the VM can be removed.
+        TaskKind::VmRollBackAndStart { .. } if task.cancel_requested && !task.is_starting() => {
+            during_rollback(world, task, vm)
+        }
         TaskKind::VmRollBackAndStart { snapshot } => {
             let mut claims = Vec::new();
             if let Some(vm) = vm.filter(|_| !task.is_starting()) {

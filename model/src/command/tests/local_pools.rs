@@ -225,6 +225,23 @@ fn the_removal_of_a_dead_node_ends_that_of_its_vms_with_local_disks() {
 }
 
 #[test]
+fn a_vm_can_be_removed_whose_host_has_died_in_a_rollback_with_a_start() {
+    let remove = || DeleteVm { name: name("a"), delete_volumes: true, expected_revision: 0 };
+    let mut c = cluster();
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(CreateVmSnapshot { vm: name("a"), snapshot: name("s"), memory: false, description: String::new() });
+    c.work_volumes();
+    let task = begin(&mut c, RollBackAndStartVm { vm: name("a"), snapshot: name("s") });
+    c.unreachable("hv1");
+    c.ok(FenceNode { name: name("hv1"), confirmed_off: true, force: false });
+    assert_eq!(c.rule(remove()), "vm-busy");
+    c.ok(CancelTask { name: task });
+    assert_eq!(c.rule(StartVm { name: name("a"), node: None }), "disk-not-copied");
+    c.ok(remove());
+}
+
+#[test]
 fn a_node_that_takes_no_new_vms_starts_those_whose_disks_it_has() {
     let mut c = cluster();
     c.ok(CreateVm { name: name("new"), spec: VmSpec { disks: vec![disk("other", GIB)], ..spec() } });
