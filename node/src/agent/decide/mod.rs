@@ -154,6 +154,8 @@ pub fn decide(vm: &Vm, input: &DecisionInput<'_>, memory: &mut VmMemory) -> Verd
             }
         };
     }
+    // Its devices may change on other nodes before it returns.
+    memory.changes.started(None);
     match migration.filter(|m| m.to == *input.me) {
         Some(m) => receive(placement, m, input, memory),
         None => not_ours(placement, input, memory),

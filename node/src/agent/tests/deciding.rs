@@ -131,6 +131,16 @@ fn the_source_reports_no_absence_while_it_restarts_the_guest() {
 }
 
 #[test]
+fn the_target_forgets_the_devices_that_the_guest_had_there_earlier() {
+    let (vm, _) = on_its_way();
+    let mut memory = VmMemory::default();
+    memory.follow(&vm);
+    memory.changes.started(Some(Wanted::default()));
+    decided(&vm, None, &mut memory);
+    assert!(!memory.changes.is_applied(&Wanted::default()));
+}
+
+#[test]
 fn a_hung_guest_is_ended_while_it_is_received_but_not_after_its_arrival() {
     let (mut vm, task) = on_its_way();
     vm.migration.as_mut().expect("it is on its way").phase = MigrationPhase::Transferring;
