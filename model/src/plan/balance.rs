@@ -122,6 +122,11 @@ impl<'w> Balancing<'w> {
         rooms.filter(|(_, room)| room.closed.is_none() && !room.resting).map(|(index, _)| index)
     }
 
+    /// Whether the VM's processor speaks against the node.
+    fn is_unsuitable(&self, vm: &Vm, to: usize) -> bool {
+        self.table.changes_cpu_vendor(vm, to)
+    }
+
     /// Moves each VM that breaks rules to a node where it breaks fewer.
     fn repair_rules(&mut self) {
         let by_node = self.movable.iter().enumerate();
@@ -134,8 +139,8 @@ impl<'w> Balancing<'w> {
                 continue;
             }
             // Must rules that the VM breaks now may stay broken for a while, but it may not break others.
-            let possible =
-                self.targets().filter(|to| *to != from && table.obstacle_in(&guest, *to).is_none());
+            let suitable = self.targets().filter(|to| *to != from && !self.is_unsuitable(vm, *to));
+            let possible = suitable.filter(|to| table.obstacle_in(&guest, *to).is_none());
             let best =
                 possible.map(|to| (table.broken(&guest, to), Reverse(table.rooms[to].free_mib()), to)).min();
             if let Some((then, _, to)) = best.filter(|(then, ..)| *then < now) {
@@ -189,7 +194,8 @@ impl<'w> Balancing<'w> {
                 continue;
             };
             let guest = table.guest(vm);
-            if table.obstacle_in(&guest, to).is_none()
+            if !self.is_unsuitable(vm, to)
+                && table.obstacle_in(&guest, to).is_none()
                 && table.broken(&guest, to) <= table.broken(&guest, from)
             {
                 best = Some((lowered, vm, gain));

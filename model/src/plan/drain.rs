@@ -127,9 +127,16 @@ pub fn returning(world: &World, node: &Name) -> Vec<(Name, Option<String>)> {
     away.sort_by_cached_key(|vm| (vm.runs_on().is_none(), !follows(vm), super::recover::order(vm)));
     let mut returning = Vec::new();
     for vm in away {
+        let name = &vm.meta.name;
         if is_held_off(world, vm) {
-            let name = &vm.meta.name;
             let why = format!("it does not run; `pvc vm start {name} -t {node}` starts it here");
+            returning.push((name.clone(), Some(why)));
+            continue;
+        }
+        if table.room(node).is_some_and(|home| table.changes_cpu_vendor(vm, home)) {
+            let why = format!(
+                "it runs on another vendor's processor; `pvc vm unmigrate {name} --method shutdown` restarts it here"
+            );
             returning.push((name.clone(), Some(why)));
             continue;
         }
@@ -141,7 +148,7 @@ pub fn returning(world: &World, node: &Name) -> Vec<(Name, Option<String>)> {
             table.send(vm, node);
         }
         let why = obstacle.map(|why| NoPlace { reasons: vec![(node.clone(), why)] });
-        returning.push((vm.meta.name.clone(), why.map(|why| why.to_string())));
+        returning.push((name.clone(), why.map(|why| why.to_string())));
     }
     returning
 }

@@ -8,6 +8,7 @@ use super::room::{Order, Room, Usage};
 use super::rules::{About, Rules};
 use super::{NoPlace, Obstacle};
 use crate::name::{Name, Uid};
+use crate::node::NodeFacts;
 use crate::pool::HoldBack;
 use crate::storage::Pools;
 use crate::vm::{MigrationMethod, Vm};
@@ -224,6 +225,23 @@ impl<'w> Table<'w> {
         needed.minus(Usage { vms: needed.vms, vcpus: there.vcpus_max, memory_mib: there.usable_mib })
     }
 
+    /// Whether the VM would migrate live between Intel and AMD. Such a migration succeeds, and the guest may crash later.
+    pub(super) fn changes_cpu_vendor(&self, vm: &Vm, room: usize) -> bool {
+        self.live_source(vm).is_some_and(|source| cpu::vendors_differ(source, self.rooms[room].facts))
+    }
+
+    pub(super) fn may_lack_cpu(&self, vm: &Vm, room: usize) -> bool {
+        cpu::may_lack(vm, self.live_source(vm), self.rooms[room].facts)
+    }
+
+    /// The host that the VM would leave live. None: it would get a cold start.
+    fn live_source(&self, vm: &Vm) -> Option<&'w NodeFacts> {
+        let is_live =
+            !self.is_recovery && vm.has_guest() && vm.spec.migration_method == MigrationMethod::Live;
+        let source = self.room(vm.runs_on().filter(|_| is_live)?)?;
+        Some(self.rooms[source].facts)
+    }
+
     pub(super) fn room(&self, node: &Name) -> Option<usize> {
         self.rooms.binary_search_by(|room| room.name.cmp(node)).ok()
     }
@@ -239,16 +257,12 @@ impl<'w> Table<'w> {
         let there = &self.rooms[room];
         let usage = self.usage_without(guest, room);
         let vm = guest.vm;
-        let is_live =
-            !self.is_recovery && vm.has_guest() && vm.spec.migration_method == MigrationMethod::Live;
-        let source = vm.runs_on().filter(|_| is_live).and_then(|node| self.room(node));
-        let source = source.map(|source| self.rooms[source].facts);
         let failed_targets = self.failed_targets.get(&vm.uid()).into_iter().flatten();
         let drawbacks = Drawbacks {
             has_refused: vm.refused_by.contains(there.name),
-            changes_cpu_vendor: source.is_some_and(|source| cpu::vendors_differ(source, there.facts)),
+            changes_cpu_vendor: self.changes_cpu_vendor(vm, room),
             failed_moves: failed_targets.filter(|target| **target == there.name).count(),
-            may_lack_cpu: cpu::may_lack(vm, source, there.facts),
+            may_lack_cpu: self.may_lack_cpu(vm, room),
             broken_should_rules: self.broken(guest, room).1,
         };
         let home = vm.spec.home.as_ref() == Some(there.name);

@@ -4,6 +4,7 @@ use crate::command::Command::*;
 use crate::command::MigrationEvent;
 use crate::fence::ProofKind;
 use crate::node::NodeFacts;
+use crate::plan::{self, Fit};
 use crate::testing::{Cluster, name, spec};
 use crate::vm::{MigrationMethod, ObservedPhase, VmSpec};
 
@@ -22,13 +23,18 @@ fn equip(cluster: &mut Cluster, node: &str, models: &[&str]) {
     cluster.tells_facts(node, facts);
 }
 
-/// The VM "a" runs on hv1, and "b" on hv2. So hv3 has the most free memory.
-fn started_on(processors: [&[&str]; 3]) -> Cluster {
+fn equipped(processors: [&[&str]; 3]) -> Cluster {
     let nodes = ["hv1", "hv2", "hv3"];
     let mut cluster = Cluster::of(&nodes);
     for (node, models) in nodes.into_iter().zip(processors) {
         equip(&mut cluster, node, models);
     }
+    cluster
+}
+
+/// The VM "a" runs on hv1, and "b" on hv2. So hv3 has the most free memory.
+fn started_on(processors: [&[&str]; 3]) -> Cluster {
+    let mut cluster = equipped(processors);
     cluster.running("a", "hv1");
     cluster.running("b", "hv2");
     cluster
@@ -118,4 +124,50 @@ fn a_vm_starts_on_a_host_that_has_the_model_of_its_spec() {
     cluster.ok(CreateVm { name: name("c"), spec: VmSpec { cpu_model: "Skylake-Server".into(), ..spec() } });
     cluster.ok(StartVm { name: name("c"), node: None });
     assert_eq!(cluster.map(), "hv1: a | hv2: b c | hv3:");
+}
+
+/// The large VMs "a" and "b" run on hv1. One of them is worth a move, and hv2 is the first choice.
+fn crowded(processors: [&[&str]; 3]) -> Cluster {
+    let mut cluster = equipped(processors);
+    for vm in ["a", "b"] {
+        cluster.ok(CreateVm { name: name(vm), spec: VmSpec::new(1, 1024) });
+        cluster.running_as_made(vm, "hv1");
+    }
+    cluster
+}
+
+fn balance_targets(cluster: &Cluster) -> String {
+    let steps = plan::balance(&cluster.world, &Default::default());
+    Vec::from_iter(steps.iter().map(|step| step.to.as_str())).join(" ")
+}
+
+#[test]
+fn balancing_keeps_the_vendor_of_a_guests_processor() {
+    assert_eq!(balance_targets(&crowded([SKYLAKE, ICELAKE, SKYLAKE])), "hv2");
+    assert_eq!(balance_targets(&crowded([SKYLAKE, EPYC, SKYLAKE])), "hv3");
+    assert_eq!(balance_targets(&crowded([SKYLAKE, EPYC, EPYC])), "");
+}
+
+#[test]
+fn making_room_keeps_the_vendor_of_a_guests_processor() {
+    let mut cluster = crowded([SKYLAKE, EPYC, SKYLAKE]);
+    let spec = VmSpec { node_limit: [name("hv1")].into(), ..VmSpec::new(1, 2048) };
+    cluster.ok(CreateVm { name: name("c"), spec });
+    let found = plan::fit(&cluster.world, &cluster.vm("c"), |_| true);
+    let Fit::AfterMigrations(_, migrations) = &found else { panic!("{found:?}") };
+    assert_eq!(migrations[0].to, name("hv3"));
+}
+
+#[test]
+fn no_guest_returns_live_from_another_vendors_processor() {
+    for (of_hv3, stays) in [(ICELAKE, false), (EPYC, true)] {
+        let mut cluster = started_on([SKYLAKE, SKYLAKE, of_hv3]);
+        let method = Some(MigrationMethod::Shutdown);
+        cluster.ok(MigrateVm { name: name("a"), node: Some(name("hv3")), method });
+        cluster.sees("a", ObservedPhase::Stopped);
+        cluster.sees("a", ObservedPhase::Running);
+        let returning = plan::returning(&cluster.world, &name("hv1"));
+        let why = returning[0].1.as_ref();
+        assert_eq!(why.map(|why| why.contains("--method shutdown")), stays.then_some(true), "{why:?}");
+    }
 }
