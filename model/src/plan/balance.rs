@@ -12,6 +12,7 @@ use super::drain::why_pinned;
 use super::room::{Room, Usage};
 use crate::claim;
 use crate::name::Name;
+use crate::time::Timestamp;
 use crate::vm::{MigrationMethod, Vm};
 use crate::world::World;
 
@@ -20,6 +21,8 @@ use crate::world::World;
 const BAND: u64 = 100;
 /// Ends a plan in which rules send VMs around in a circle.
 const STEPS_PER_VM_MAX: usize = 4;
+/// A migration that fails may have slowed its guest down for minutes, and the next one would probably fail too.
+const RETRY_SECONDS: u64 = 3600;
 
 /// One step of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +73,7 @@ pub fn balance(world: &World, tired: &BTreeSet<Name>) -> Vec<Step> {
         vms.filter(|vm| may_move(world, vm) && !tired.contains(&vm.meta.name)).collect()
     };
     let movable = table.rooms.iter().map(movable).collect();
-    let mut plan = Balancing { table, movable, steps: Vec::new() };
+    let mut plan = Balancing { world, table, movable, steps: Vec::new() };
     loop {
         let before = plan.steps.len();
         if !world.rules.is_empty() {
@@ -83,6 +86,15 @@ pub fn balance(world: &World, tired: &BTreeSet<Name>) -> Vec<Step> {
             return plan.steps;
         }
     }
+}
+
+/// Whether automatic balancing has work. A VM whose move has failed a short while ago is no reason for it.
+pub fn is_balance_due(world: &World, now: Timestamp) -> bool {
+    let moves = world.failed_tasks().filter(|task| task.kind.target().is_some());
+    let recent = moves.filter(|task| task.ended.is_some_and(|at| !at.is_older_than(RETRY_SECONDS, now)));
+    let vms = recent.filter_map(|task| world.vm_by_uid(task.subject.uid()));
+    let tired: BTreeSet<Name> = vms.map(|vm| vm.meta.name.clone()).collect();
+    !balance(world, &tired).is_empty()
 }
 
 /// Whether balancing may move the VM.
@@ -101,6 +113,7 @@ pub(super) fn is_settled(world: &World, vm: &Vm) -> bool {
 
 /// Nodes are indexes into the table.
 struct Balancing<'w> {
+    world: &'w World,
     table: Table<'w>,
     /// By node.
     movable: Vec<Vec<&'w Vm>>,
@@ -122,9 +135,11 @@ impl<'w> Balancing<'w> {
         rooms.filter(|(_, room)| room.closed.is_none() && !room.resting).map(|(index, _)| index)
     }
 
-    /// Whether the VM's processor speaks against the node.
+    /// Whether the VM's processor speaks against the node. A doubt counts once a move there has failed.
     fn is_unsuitable(&self, vm: &Vm, to: usize) -> bool {
-        self.table.changes_cpu_vendor(vm, to)
+        let target = Some(self.table.rooms[to].name);
+        let has_failed = || self.world.failed_tasks_of(vm.uid()).any(|task| task.kind.target() == target);
+        self.table.changes_cpu_vendor(vm, to) || self.table.may_lack_cpu(vm, to) && has_failed()
     }
 
     /// Moves each VM that breaks rules to a node where it breaks fewer.

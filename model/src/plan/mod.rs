@@ -14,7 +14,7 @@ mod rules;
 mod spare;
 mod table;
 
-pub use balance::{Gain, Step, balance, may_move};
+pub use balance::{Gain, Step, balance, is_balance_due, may_move};
 pub use contradiction::{contradiction, contradiction_about};
 pub use drain::{Drain, drain, is_released, may_regain_room, returning};
 pub use fit::{Fit, PlannedMigration, Shortfall, fit};

@@ -2,13 +2,12 @@
 //! `pvc cluster set --balance automatic`. Every other operation that moves VMs comes first: this controller
 //! waits until none is in progress, and until moving VMs has been worthwhile for some time.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::change::Collection;
 use pvc_model::task::Subject;
-use pvc_model::{Command, World, cluster, plan};
+use pvc_model::{Command, Timestamp, World, cluster, plan};
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
@@ -61,7 +60,7 @@ impl Controller for Balance {
             return Outcome::Settled;
         }
         self.next = Instant::now() + TICK;
-        if plan::balance(&world, &BTreeSet::new()).is_empty() {
+        if !plan::is_balance_due(&world, Timestamp(self.coordinator.environment().wall_now_ms())) {
             self.worth_since = None;
             return Outcome::Settled;
         }

@@ -6,6 +6,7 @@ use crate::fence::ProofKind;
 use crate::node::NodeFacts;
 use crate::plan::{self, Fit};
 use crate::testing::{Cluster, name, spec};
+use crate::time::Timestamp;
 use crate::vm::{MigrationMethod, ObservedPhase, VmSpec};
 
 /// The last model is the host's own.
@@ -170,4 +171,32 @@ fn no_guest_returns_live_from_another_vendors_processor() {
         let why = returning[0].1.as_ref();
         assert_eq!(why.map(|why| why.contains("--method shutdown")), stays.then_some(true), "{why:?}");
     }
+}
+
+fn fail_migrations_to_hv2(cluster: &mut Cluster) {
+    for vm in ["a", "b"] {
+        cluster.ok(MigrateVm { name: name(vm), node: Some(name("hv2")), method: None });
+        cluster.tells("hv2", vm, MigrationEvent::Failed);
+    }
+}
+
+#[test]
+fn balancing_leaves_out_a_doubtful_processor_after_a_failure() {
+    for (of_hv2, second_target) in [(SKYLAKE, "hv2"), (BROADWELL, "hv3")] {
+        let mut cluster = crowded([SKYLAKE, SKYLAKE, SKYLAKE]);
+        equip(&mut cluster, "hv2", of_hv2);
+        assert_eq!(balance_targets(&cluster), "hv2");
+        fail_migrations_to_hv2(&mut cluster);
+        assert_eq!(balance_targets(&cluster), second_target);
+    }
+}
+
+#[test]
+fn automatic_balancing_waits_an_hour_after_failed_migrations() {
+    let mut cluster = crowded([SKYLAKE, SKYLAKE, SKYLAKE]);
+    assert!(plan::is_balance_due(&cluster.world, Timestamp(cluster.now)));
+    fail_migrations_to_hv2(&mut cluster);
+    let now = Timestamp(cluster.now);
+    assert!(!plan::is_balance_due(&cluster.world, now.plus_seconds(3599)));
+    assert!(plan::is_balance_due(&cluster.world, now.plus_seconds(3600)));
 }
