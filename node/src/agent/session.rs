@@ -50,6 +50,12 @@ impl Agent {
                     }
                 }
                 self.facts.addresses.clone_from(&node.status.facts.addresses);
+                // For a hypervisor that does not answer. VMs that start anywhere get a machine and a processor that all nodes have.
+                self.facts.hypervisor.clone_from(&node.status.facts.hypervisor);
+                self.facts.machines.clone_from(&node.status.facts.machines);
+                self.facts.cpu.clone_from(&node.status.facts.cpu);
+                self.facts.cpu_models.clone_from(&node.status.facts.cpu_models);
+                self.facts.cpu_flags.clone_from(&node.status.facts.cpu_flags);
             }
             // A second wait for a hung hypervisor would bring the first heartbeat close to the fence.
             self.facts =

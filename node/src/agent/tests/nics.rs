@@ -4,6 +4,7 @@ use pvc_model::command::Command::*;
 use pvc_model::command::{NetworkCommand, SpecPatch};
 use pvc_model::network::{Attachment, HostNetwork, NetworkKind, NetworkSpec, Vni};
 use pvc_model::nic::{Nic, NicChange, NicModel, Rate};
+use pvc_model::node::NodeFacts;
 use pvc_model::phase::VmPhase;
 use pvc_model::task::TaskState;
 use pvc_model::vm::{Mac, VmSpec};
@@ -237,6 +238,33 @@ async fn a_host_without_kvm_is_unfit() {
         let problem = lab.leader.world().nodes[&name("hv1")].status.facts.problem.clone();
         assert_eq!(problem.contains("/dev/kvm"), lacks_kvm, "{problem}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_daemon_keeps_what_is_known_of_a_hypervisor_that_does_not_answer() {
+    let mut lab = Lab::of(&["hv1"]).await;
+    lab.kill_agent(0);
+    let node = name("hv1");
+    let status = lab.leader.world().nodes[&node].status.clone();
+    let known = NodeFacts {
+        machines: ["pc-i440fx-7.2".to_owned()].into(),
+        cpu: "Broadwell 12".to_owned(),
+        cpu_models: ["Broadwell".to_owned()].into(),
+        cpu_flags: ["ssbd".to_owned()].into(),
+        ..status.facts
+    };
+    let facts = Some(known.clone());
+    lab.ok(Report { node: node.clone(), session: status.session, vms: vec![], volumes: vec![], facts });
+    lab.hosts.faults(&node, |f| f.unreachable = true);
+    lab.boot_agent(0);
+    lab.pass(5.0).await;
+    let now = lab.leader.world().nodes[&node].status.facts.clone();
+    assert!(!now.problem.is_empty());
+    assert_eq!(now.hypervisor, known.hypervisor);
+    assert_eq!(now.machines, known.machines);
+    assert_eq!(now.cpu, known.cpu);
+    assert_eq!(now.cpu_models, known.cpu_models);
+    assert_eq!(now.cpu_flags, known.cpu_flags);
 }
 
 #[tokio::test(start_paused = true)]
