@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::hardware_version::has_qemu_7;
 use crate::node::{Node, NodeFacts, Reachability};
 use crate::vm::{Vm, VmSpec};
 use crate::world::World;
@@ -120,6 +121,10 @@ pub(crate) fn may_lack(vm: &Vm, source: Option<&NodeFacts>, target: &NodeFacts) 
     let Some(source) = source.filter(|source| !source.cpu.is_empty()) else {
         return !chosen.is_empty() && rank(chosen).is_some() && !target.cpu_models.contains(chosen);
     };
+    // Only QEMU 10 reports the flag `ht` for such a guest, and libvirt refuses the difference.
+    if vm.spec.vcpu_limit() > vm.spec.socket_count() && has_qemu_7(source) != has_qemu_7(target) {
+        return true;
+    }
     let model = if chosen.is_empty() { &vm.cpu.model } else { chosen };
     source.cpu != target.cpu
         && (!target.cpu_models.contains(model)
@@ -187,6 +192,21 @@ mod tests {
         assert_eq!(chosen(&[&haswell, &skylake, &skylake], &limited), "");
         let own = VmSpec { cpu_model: "Penryn".into(), ..spec() };
         assert_eq!(chosen(&[&haswell, &skylake], &own), "");
+    }
+
+    #[test]
+    fn several_vcpus_in_a_socket_are_doubtful_between_debian_releases() {
+        let with = |emulator: &str| NodeFacts { hypervisor: emulator.into(), ..host("Broadwell 12", &[]) };
+        let old = with("libvirt 9.0.0, QEMU 7.2.22");
+        let new = with("libvirt 11.3.0, QEMU 10.0.2");
+        let mut c = Cluster::of(&["hv1"]);
+        c.create("a");
+        for (sockets, is_doubtful) in [(0, false), (2, false), (1, true)] {
+            let vm = Vm { spec: VmSpec { sockets, ..VmSpec::new(2, 128) }, ..c.vm("a") };
+            assert_eq!(may_lack(&vm, Some(&old), &new), is_doubtful, "{sockets}");
+            assert_eq!(may_lack(&vm, Some(&new), &old), is_doubtful, "{sockets}");
+            assert!(!may_lack(&vm, Some(&old), &old) && !may_lack(&vm, None, &new));
+        }
     }
 
     #[test]

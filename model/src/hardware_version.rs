@@ -2,7 +2,7 @@
 //! finds other hardware after an upgrade.
 
 use crate::feature;
-use crate::node::Node;
+use crate::node::NodeFacts;
 use crate::vm::{GuestOs, Nic, VmSpec};
 use crate::world::World;
 
@@ -17,10 +17,10 @@ const DEFAULT_QUEUES_MAX: u32 = 8;
 
 /// The version for a new VM.
 pub fn for_new_vm(world: &World) -> u32 {
-    let has_newer_qemu = |node: &Node| node.status.facts.hypervisor.contains("QEMU ") && !has_qemu_7(node);
+    let has_newer_qemu = |host: &NodeFacts| host.hypervisor.contains("QEMU ") && !has_qemu_7(host);
     if world.level() < feature::HARDWARE_VERSIONS {
         0
-    } else if !world.nodes.is_empty() && world.nodes.values().all(|node| has_newer_qemu(node)) {
+    } else if !world.nodes.is_empty() && world.nodes.values().all(|node| has_newer_qemu(&node.status.facts)) {
         DEBIAN_13
     } else {
         TUNED
@@ -28,8 +28,8 @@ pub fn for_new_vm(world: &World) -> u32 {
 }
 
 /// With an I/O thread, QEMU 7 aborts after it has received a local SCSI disk.
-pub fn has_qemu_7(node: &Node) -> bool {
-    node.status.facts.hypervisor.contains("QEMU 7.")
+pub fn has_qemu_7(host: &NodeFacts) -> bool {
+    host.hypervisor.contains("QEMU 7.")
 }
 
 impl VmSpec {
@@ -51,6 +51,14 @@ impl VmSpec {
         self.os == GuestOs::Windows || self.has_hardware(DEBIAN_13)
     }
 
+    pub fn socket_count(&self) -> u32 {
+        match self.sockets {
+            0 if self.has_one_socket() => 1,
+            0 => (self.vcpu_limit() / self.threads.max(1)).max(1),
+            sockets => sockets,
+        }
+    }
+
     /// 0: one.
     pub fn queues_of(&self, nic: &Nic) -> u32 {
         if nic.queues == 0 && self.is_tuned() {
@@ -65,6 +73,7 @@ impl VmSpec {
 mod tests {
     use super::*;
     use crate::command::SpecPatch;
+    use crate::node::Node;
     use crate::testing::{Cluster, name};
     use crate::{Command, Object};
 

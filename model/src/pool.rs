@@ -183,7 +183,8 @@ pub fn holds_back(world: &World, vm: &Vm, node: &Name) -> Option<HoldBack> {
             Some(format!("volume {} is on node {holder}, and {}", volume.meta.name, stays(volume)?))
         })
     };
-    let has_qemu_7 = || world.nodes.get(node).is_some_and(|to| crate::hardware_version::has_qemu_7(to));
+    let has_qemu_7 =
+        || world.nodes.get(node).is_some_and(|to| crate::hardware_version::has_qemu_7(&to.status.facts));
     let is_scsi = |volume: &&Arc<Volume>| {
         vm.spec.disks.iter().any(|disk| disk.volume == volume.meta.name && disk.real_bus() == DiskBus::Scsi)
     };

@@ -111,11 +111,7 @@ pub(super) fn cpu(guest: &GuestSpec) -> Element {
     }
     let threads = spec.threads.max(1);
     let cores = (spec.vcpu_limit() / threads).max(1);
-    let sockets = match spec.sockets {
-        0 if spec.has_one_socket() => 1,
-        0 => cores,
-        sockets => sockets,
-    };
+    let sockets = spec.socket_count();
     let topology = Element::new("topology").with("sockets", sockets.to_string()).with("dies", "1");
     cpu.child(topology.with("cores", (cores / sockets).to_string()).with("threads", threads.to_string()))
 }
