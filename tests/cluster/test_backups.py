@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import tarfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -91,6 +92,26 @@ def test_only_changes_are_read(hosts: Cluster, pool: str) -> None:
         has_no_view(guest)
         guest.remove()
     assert_clean(hosts, pool)
+
+
+def test_writes_while_a_view_opens_are_in_the_next_backup(start_cluster) -> None:
+    """The monitor writes in place of a guest that somebody has resumed."""
+    hosts = start_cluster("--hosts 1")
+    add_repository(hosts)
+    guest = new_guest(hosts, "shared", "resumed")
+    pvc("backup create resumed")
+    offsets = range(MIB, SIZE, MIB)
+    writes = guest.io([*(f"write -P 7 -q {offset} 4096" for offset in offsets), "flush"])
+    with ThreadPoolExecutor() as threads:
+        writer = threads.submit(guest.virsh, "event resumed lifecycle", *writes)
+        # Until it waits for the pause.
+        time.sleep(5)
+        pvc("backup create resumed")
+        writer.result()
+    with open("resumed", "r+b") as file:
+        for offset in offsets:
+            os.pwrite(file.fileno(), bytes([7]) * 4096, offset)
+    assert "all of" not in guest.back_up()["message"]
 
 
 @every_pool

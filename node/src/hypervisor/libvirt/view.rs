@@ -62,6 +62,10 @@ fn recording(repository: &Name) -> String {
     format!("pvc/{repository}/")
 }
 
+fn own_bitmap(order: &ViewOrder) -> String {
+    recording(&order.repository) + order.name.as_str()
+}
+
 fn export(view: &Name, volume: Uid) -> String {
     format!("{view}/{volume}")
 }
@@ -140,15 +144,23 @@ fn create_scratch(path: &Path, disk_bytes: u64, limit: u64) -> std::io::Result<(
     fchown(&file, Some(owner.uid()), Some(owner.gid()))
 }
 
-/// The guest must stand still. Returns the sizes of the disks.
+/// The disks are of one moment only if the guest stands still. The bitmaps don't rely on that: the new one records before the
+/// filter is in place, and the earlier ones are copied afterwards. Returns the sizes of the disks.
 pub(super) fn open(domain: &Domain, order: &ViewOrder) -> Result<Vec<u64>, CallError> {
     let found =
         directory(domain).zip(disks(domain, order)?).filter(|_| marked(domain).as_ref() == Some(&order.name));
     let (directory, disks) = found.ok_or_else(|| refused("its disks were changed meanwhile"))?;
     let call = |command, arguments| qmp::call(domain, command, arguments).map(drop);
     call("nbd-server-start", json!({"addr": {"type": "unix", "data": {"path": directory.join(SOCKET)}}}))?;
+    let own = own_bitmap(order);
     for (disk, (volume, _)) in disks.iter().zip(&order.disks) {
-        let bitmaps = freeze_bitmaps(domain, disk, order)?;
+        // That of an earlier attempt has all later writes too.
+        if !disk.bitmaps.contains(&own) {
+            call(
+                "block-dirty-bitmap-add",
+                json!({"node": disk.node, "name": own, "granularity": GRANULARITY}),
+            )?;
+        }
         let [access, filter, scratch] =
             [ACCESS, FILTER, SCRATCH].map(|prefix| format!("{prefix}{}", disk.node));
         call(
@@ -159,6 +171,7 @@ pub(super) fn open(domain: &Domain, order: &ViewOrder) -> Result<Vec<u64>, CallE
             }),
         )?;
         call("qom-set", json!({"path": disk.device, "property": "drive", "value": filter}))?;
+        let bitmaps = freeze_bitmaps(domain, disk, order)?;
         call("blockdev-add", json!({"node-name": access, "driver": "snapshot-access", "file": filter}))?;
         let name = export(&order.name, *volume);
         call(
@@ -173,10 +186,10 @@ pub(super) fn open(domain: &Domain, order: &ViewOrder) -> Result<Vec<u64>, CallE
     Ok(disks.iter().map(|disk| disk.size).collect())
 }
 
-/// Copies the repository's bitmaps, and starts a new one. Returns the copies.
+/// Copies the repository's earlier bitmaps. Returns the copies.
 fn freeze_bitmaps(domain: &Domain, disk: &Block, order: &ViewOrder) -> Result<Vec<Value>, CallError> {
     let (prefix, node) = (recording(&order.repository), &disk.node);
-    let own = format!("{prefix}{}", order.name);
+    let own = own_bitmap(order);
     let earlier: Vec<&String> =
         disk.bitmaps.iter().filter(|name| name.starts_with(&prefix) && **name != own).collect();
     let mut frozen = Vec::new();
@@ -198,14 +211,6 @@ fn freeze_bitmaps(domain: &Domain, disk: &Block, order: &ViewOrder) -> Result<Ve
             json!({"node": node, "target": copy, "bitmaps": [name]}),
         )?;
         frozen.push(json!({"node": node, "name": copy}));
-    }
-    // That of an earlier attempt has all later writes too.
-    if !disk.bitmaps.contains(&own) {
-        qmp::call(
-            domain,
-            "block-dirty-bitmap-add",
-            json!({"node": node, "name": own, "granularity": GRANULARITY}),
-        )?;
     }
     Ok(frozen)
 }
