@@ -461,7 +461,8 @@ pub trait Hypervisor: Send + Sync + 'static {
         work: &Work,
     ) -> Result<(), HypervisorError>;
 
-    /// Lets a running guest stand still, so that all its disks can be copied as they are at one moment.
+    /// Lets a running guest stand still, so that all its disks can be copied as they are at one moment. One that is paused
+    /// already stays so: [`Hypervisor::resume`] fails until the release, or until a copy begins.
     async fn hold(&self, _uid: Uid) -> Result<(), HypervisorError> {
         Ok(())
     }

@@ -100,6 +100,20 @@ async fn a_guest_hears_its_power_button() {
 }
 
 #[tokio::test]
+async fn a_held_guest_is_not_resumed_before_its_release() {
+    let libvirt = libvirt();
+    let spec = guest(131);
+    libvirt.start(&spec).await.expect("started");
+    assert_eq!(listed(&libvirt, spec.uid).await.map(|guest| guest.state), Some(GuestState::Running));
+    libvirt.hold(spec.uid).await.expect("held");
+    let refusal = libvirt.resume(spec.uid).await.expect_err("it is held");
+    assert!(matches!(refusal, HypervisorError::Refused { .. }), "{refusal}");
+    libvirt.release(spec.uid).await.expect("released");
+    assert_eq!(listed(&libvirt, spec.uid).await.map(|guest| guest.state), Some(GuestState::Running));
+    libvirt.power_off(spec.uid).await.expect("off");
+}
+
+#[tokio::test]
 async fn what_is_not_pvcs_is_not_listed() {
     let libvirt = libvirt();
     // The driver starts with a running domain of its own, called "test".

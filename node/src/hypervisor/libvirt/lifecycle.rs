@@ -95,12 +95,18 @@ impl Libvirt {
     }
 
     pub(super) async fn unpause(&self, uid: Uid) -> Result<(), HypervisorError> {
+        const REQUEST: &str = "resume the guest";
+        let held = self.held.clone();
         let go_on = move |c: &Arc<Connection>| {
             let domain = find(c, uid)?;
             match domain.get_state()? {
                 (sys::VIR_DOMAIN_PMSUSPENDED, _) => domain.pm_wakeup(0)?,
                 (sys::VIR_DOMAIN_PAUSED, _) => {
                     super::ownership::reclaim_disks(&domain)?;
+                    if held.lock().contains(&uid) {
+                        let detail = "a snapshot of its disks is being taken".to_owned();
+                        return Err(CallError::Said(HypervisorError::Refused { request: REQUEST, detail }));
+                    }
                     domain.resume()?
                 }
                 _ => return Ok(()),
@@ -108,7 +114,7 @@ impl Libvirt {
             size::set_clock(&domain);
             Ok(())
         };
-        self.change("resume the guest", go_on).await
+        self.change(REQUEST, go_on).await
     }
 }
 

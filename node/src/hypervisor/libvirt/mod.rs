@@ -114,6 +114,8 @@ pub struct Libvirt {
     /// A guest's disks do not change while they are copied. See `backup`.
     locks: Mutex<HashMap<Uid, Arc<RwLock<()>>>>,
     leftovers: Arc<Leftovers>,
+    /// Guests that must not be resumed, because their disks get snapshots one after the other.
+    held: Arc<Mutex<HashSet<Uid>>>,
     /// The views that guests may have.
     views: Arc<Mutex<HashSet<(Uid, Name)>>>,
     /// The CPU models that QEMU has called usable.
@@ -135,6 +137,7 @@ impl Libvirt {
             threads,
             starting: Arc::default(),
             locks: Mutex::default(),
+            held: Arc::default(),
             views: Arc::default(),
             cpu_models: Mutex::default(),
         }
@@ -292,6 +295,8 @@ impl Hypervisor for Libvirt {
         work: &Work,
     ) -> Result<(), HypervisorError> {
         self.leftovers.unreleased.lock().remove(&uid);
+        // The copy may take hours. It checks by itself that the guest still stands at its beginning.
+        self.held.lock().remove(&uid);
         let alone = self.lock_of(uid).write_owned().await;
         // If this call is dropped, the copy is cancelled, and the guest can be changed again only after its end.
         let cancel = work.cancel.child_token();
@@ -312,6 +317,7 @@ impl Hypervisor for Libvirt {
 
     async fn hold(&self, uid: Uid) -> Result<(), HypervisorError> {
         self.leftovers.unreleased.lock().remove(&uid);
+        self.held.lock().insert(uid);
         // A freeze has no timeout, so the call may continue after its deadline, or after this future is dropped.
         let abandoned = CancellationToken::new();
         let waiting = abandoned.clone().drop_guard();
@@ -327,6 +333,7 @@ impl Hypervisor for Libvirt {
     }
 
     async fn release(&self, uid: Uid) -> Result<(), HypervisorError> {
+        self.held.lock().remove(&uid);
         let released = self.change_guest("release the guest", uid, backup::release).await;
         if released.is_err() {
             self.leftovers.unreleased.lock().insert(uid);
