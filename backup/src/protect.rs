@@ -36,16 +36,24 @@ pub fn extend_locks(store: &std::sync::Arc<Store>, channel: &mut Channel<'_>) ->
     }
     let (store, count) = (store.clone(), files.len());
     let retain = move |file: String| -> Result<()> {
-        match store.bucket()?.retain(&file, &retention.mode, until) {
+        let Err(refusal) = store.bucket()?.retain(&file, &retention.mode, until) else { return Ok(()) };
+        match store.size(&file) {
             // It has expired or was pruned since the list, and S3 refuses to lock a delete marker.
-            Err(_) if matches!(store.size(&file), Ok(None)) => Ok(()),
-            retained => retained,
+            Ok(None) => Ok(()),
+            Err(denial @ Error::Denied(_)) => Err(denial),
+            _ => Err(refusal),
         }
     };
+    let mut outcome = Ok(());
     for (done, retained) in window::map(files, REQUESTS_AT_ONCE, retain).enumerate() {
-        retained?;
+        match retained {
+            // The locks of the other files must not run out because of it.
+            Err(Error::Denied(_)) => outcome = retained,
+            _ => retained?,
+        }
         channel.progress((done * 100 / count) as u64, format!("{done} of {count} files"))?;
     }
+    outcome?;
     let summary = format!("{} locked until {}", counted(count, "file"), until.strftime("%F"));
     Ok(JobResult { summary, lock_days, ..JobResult::default() })
 }
@@ -88,6 +96,7 @@ pub fn undelete(store: &Store, channel: &mut Channel<'_>) -> Result<JobResult> {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
     use std::time::Duration;
 
     use super::*;
@@ -123,6 +132,26 @@ mod tests {
         assert_eq!(extend(|request| answer(request, 404, 404)).unwrap().lock_days, 30);
         assert!(extend(|request| answer(request, 405, 200)).is_err());
         assert!(extend(|request| answer(request, 404, 200)).is_err());
+    }
+
+    #[test]
+    fn a_denied_file_keeps_no_other_one_from_its_lock() {
+        const FILES: usize = 3 * REQUESTS_AT_ONCE;
+        static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
+        let extended = extend(|request| {
+            if request.contains("list-type") {
+                let token =
+                    request.split(['?', '&', ' ']).find_map(|part| part.strip_prefix("continuation-token="));
+                let page: usize = token.map_or(1, |token| token.parse().unwrap());
+                return Response::page(&path(SNAPSHOTS, Id::random()), (page < FILES).then_some(page + 1));
+            }
+            if request.starts_with("PUT") && request.contains("/snapshots/") {
+                ATTEMPTS.fetch_add(1, Ordering::Relaxed);
+            }
+            answer(request, 403, 403)
+        });
+        assert!(matches!(extended, Err(Error::Denied(_))));
+        assert_eq!(ATTEMPTS.load(Ordering::Relaxed), FILES);
     }
 
     #[test]
