@@ -91,6 +91,17 @@ fn a_setting_that_can_no_longer_take_effect_is_refused() {
 }
 
 #[test]
+fn a_disk_that_comes_back_gets_no_smaller_volume_than_it_asks_for() {
+    let mut cluster = cluster(&["fast"]);
+    let data = |bytes| Disk { pool: Some(name("fast")), ..disk("data", bytes) };
+    cluster.ok(create("a", data(GIB)));
+    cluster.work_volumes();
+    cluster.ok(send(Vec::new()));
+    assert_eq!(cluster.rule(send(vec![data(2 * GIB)])), "disk-size-fixed");
+    cluster.ok(send(vec![data(GIB)]));
+}
+
+#[test]
 fn no_blank_disk_takes_the_place_of_a_renamed_one() {
     let mut cluster = cluster(&["fast"]);
     cluster.ok(create("a", Disk { serial: "data".into(), ..disk("renamed", GIB) }));

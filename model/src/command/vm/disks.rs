@@ -187,17 +187,17 @@ fn refuse_leftover(world: &World, old: Option<&Vm>, vm: &Vm, disk: &Disk) -> Res
 /// A new disk that asks for a size never gets a smaller volume that only has its name.
 fn refuse_smaller(world: &World, old: Option<&Vm>, vm: &Vm, disk: &Disk) -> Result<(), Rejection> {
     let is_new = old.is_none_or(|old| old.volume_names().all(|had| *had != disk.volume));
-    let is_smaller = |volume: &&Arc<Volume>| {
-        volume.status.phase == VolumePhase::Ready
-            && volume.status.made_with != Some(vm.uid())
-            && size(volume) < disk.create_bytes
-    };
-    world
-        .volumes
-        .get(&disk.volume)
-        .filter(is_smaller)
-        .filter(|_| is_new)
-        .map_or(Ok(()), |volume| Err(size_is_fixed(volume, disk)))
+    match world.volumes.get(&disk.volume) {
+        Some(volume) if is_new && volume.status.made_with != Some(vm.uid()) => require_size(volume, disk),
+        _ => Ok(()),
+    }
+}
+
+fn require_size(volume: &Volume, disk: &Disk) -> Result<(), Rejection> {
+    if volume.status.phase == VolumePhase::Ready && size(volume) < disk.create_bytes {
+        return Err(size_is_fixed(volume, disk));
+    }
+    Ok(())
 }
 
 fn size(volume: &Volume) -> u64 {
@@ -240,6 +240,12 @@ pub(in crate::command) fn carry_over(world: &World, old: &Vm, new: &mut VmSpec) 
         let was = old.spec.disks.iter().find(|was| was.volume == disk.volume);
         let Some((was, volume)) = was.zip(world.volumes.get(&disk.volume)) else {
             refuse_other_pool(world, disk)?;
+            // `provide` accepts the VM's own volumes in any size, because it also gets recorded specs, as in a rollback.
+            if let Some(volume) = world.volumes.get(&disk.volume)
+                && volume.status.made_with == Some(old.uid())
+            {
+                require_size(volume, disk)?;
+            }
             continue;
         };
         if let Some(pool) =
