@@ -478,6 +478,17 @@ def test_an_update_neither_starts_nor_stops_a_vm_unless_its_plan_says_so(start_c
     assert (spec("a")["priority"], pvc("vm info a")["desired"]) == (3, "POWER_ON")
 
 
+def test_an_update_does_not_start_a_failed_vm_that_is_to_be_off(start_cluster):
+    start_cluster("--hosts 1")
+    boot = 'boot = { kernel = "/var/lib/pvc/volumes/shared/missing" }'
+    tofu = Tofu(HEADER + ONE_VM.replace("nics ", f"running = false\n restart = {{ max_restarts = 0 }}\n {boot}\n nics"))
+    tofu.apply()
+    refused("vm start a", "there is no kernel")
+    tofu.edit(boot, "")
+    tofu.apply()
+    assert (pvc("vm info a")["desired"], boots("a")) == ("POWER_OFF", "1")
+
+
 def test_a_nic_follows_the_description_that_it_names(start_cluster):
     start_cluster("--hosts 1")
     pvc("network add 8 -d lan -n old.example -i 10.8.0.0/24 -g 10.8.0.1")

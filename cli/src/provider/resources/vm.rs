@@ -9,7 +9,7 @@ use pvc_proto::v1::{CreateVmRequest, Disk, ListNetworksRequest, Nic, Power, Rest
 use serde_json::{Value, json};
 
 use super::vm_apply::{await_guest, change_settings, complete_settings, restart_warning, set_power};
-use super::vm_lookup::{MUST_BE_OFF, find, name, present, should_run, shown_vm};
+use super::vm_lookup::{MUST_BE_OFF, find, is_on, name, present, should_run, shown_vm};
 use super::vm_plan::{plan_creation, plan_replacement, plan_tainted, preview, smallest};
 use super::vm_removal::{leftover_volumes, read_leftovers, remove, remove_volumes};
 use super::vm_states::States;
@@ -193,7 +193,9 @@ impl Resource for Vms {
         let may_restart = change.planned["allow_restart"] == true;
         // Others may have started or stopped it since the plan.
         let switches = should_run(&change.prior) != should_run(&change.planned) || change.changes(UNFINISHED);
-        let is_to_run = if switches { should_run(&change.planned) } else { before.desired() == Power::On };
+        // A VM that has failed is still wanted on, but its plan has shown it as off.
+        let stays_on = is_on(&before) || before.desired() == Power::On && should_run(&change.planned);
+        let is_to_run = if switches { should_run(&change.planned) } else { stays_on };
         if !is_to_run {
             set_power(api, &before, false).await?;
         }
