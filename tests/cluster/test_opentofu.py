@@ -339,7 +339,9 @@ def test_a_replacement_loses_no_data_that_the_plan_does_not_name(start_cluster):
 
     tofu.edit('size = "4M"', 'image = "typo"')
     tofu.refuses("plan", "which does not exist")
-    tofu.edit('"typo"', '"os"')
+    tofu.edit('"typo"', '"a-root"')
+    tofu.refuses("plan", "would be deleted before disk root is copied from it")
+    tofu.edit('"a-root"', '"os"')
     tofu.edit("one = {", "One = {")
     tofu.refuses("plan", "bad-name")
     tofu.edit("One = {", "one = {")

@@ -188,6 +188,12 @@ pub(super) async fn refuse_impossible_disks(
         Some(&change.planned["admin_only"]).filter(|flag| !is_unknown(flag)).map(|flag| *flag == true);
     for (key, disk) in entries(&change.planned["disks"]) {
         let image = text(&disk["image"]);
+        if deleted.iter().any(|gone| gone == image) {
+            return Err(refuse(format!(
+                "volume {image} would be deleted before disk {key} is copied from it"
+            ))
+            .help(format!("copy it first, and name that copy: pvc storage volume clone {image} NAME")));
+        }
         if !image.is_empty() {
             let Some(source) = api.get(GetVolumeRequest { name: image.to_owned(), consistency: 0 }).await?
             else {

@@ -82,8 +82,14 @@ pub(super) async fn grow_and_move(api: &Api, name: &str, planned: &Value) -> Res
     Ok(())
 }
 
-/// For a replacement, because the old image is deleted first.
-fn require_source(planned: &Value) -> Result<(), Failure> {
+/// For a replacement, because the old volume is deleted first.
+fn require_source(change: &Change) -> Result<(), Failure> {
+    let planned = &change.planned;
+    let origin = text(&planned["clone_of"]);
+    if !origin.is_empty() && origin == text(&change.before["name"]) {
+        let detail = "it would be deleted before its replacement is copied from it";
+        return Err(Failure::usage(format!("volume/{origin}"), detail).help("make the copy a new resource"));
+    }
     let source = text(&planned["source"]);
     if source.is_empty() || image::is_url(source) || Path::new(source).exists() {
         return Ok(());
@@ -188,7 +194,7 @@ impl Resource for Volumes {
         }
         if change.prior.is_null() && !change.before.is_null() {
             // It replaces an object, also if only `-replace` asks for that.
-            require_source(&change.planned)?;
+            require_source(change)?;
         }
         let name = text(&change.prior["name"]);
         if change.replacing.is_empty() {
@@ -202,7 +208,7 @@ impl Resource for Volumes {
                 .help(format!("take {origin} out, or make it a new resource"))
                 .rule("origin-fixed"));
         }
-        require_source(&change.planned)
+        require_source(change)
     }
 
     async fn create(&self, api: &Api, change: &mut Change) -> Result<(), Failure> {
@@ -276,6 +282,21 @@ mod tests {
             let volumes = Volumes { are_images: false };
             assert!(volumes.plan(None, &mut change).await.is_ok());
             assert_eq!(change.replacing.len(), usize::from(is_replaced));
+        }
+    }
+
+    #[tokio::test]
+    async fn no_volume_is_replaced_by_a_copy_of_itself() {
+        let old = json!({"name": "data", "clone_of": "os"});
+        for (origin, is_refused) in [("data", true), ("other", false)] {
+            let mut change = Change {
+                present: old.clone(),
+                before: old.clone(),
+                replacing: vec![AttributePath::of("clone_of")],
+                ..Change::new(old.clone(), json!({"name": "data2", "clone_of": origin}))
+            };
+            let volumes = Volumes { are_images: false };
+            assert_eq!(volumes.plan(None, &mut change).await.is_err(), is_refused);
         }
     }
 
