@@ -21,7 +21,7 @@ use crate::provider::messages::shown;
 use crate::provider::protocol::AttributePath;
 use crate::provider::schema::{Attribute, Type, attributes};
 use crate::provider::state::{LEFTOVER_VOLUMES, UNFINISHED};
-use crate::provider::value::{is_wholly_known, text, unknown};
+use crate::provider::value::{is_unknown, is_wholly_known, text, unknown};
 
 const WAITS_FOR: [&str; 4] = ["", "ipv4", "ipv6", "cloud-init"];
 
@@ -161,7 +161,8 @@ impl Resource for Vms {
         if let Some(api) = api.filter(|_| stays_on && has_all_values) {
             preview(api, change).await?;
         }
-        if should_run(&change.prior) != should_run(&change.planned) {
+        if should_run(&change.prior) != should_run(&change.planned) || is_unknown(&change.planned["running"])
+        {
             change.planned["node"] = unknown();
         }
         if vm_devices::changes_addresses(change) || !is_wholly_known(&change.planned["node"]) {
@@ -261,5 +262,14 @@ mod tests {
             assert_eq!(Vms::default().plan(None, &mut change).await, Ok(()));
             assert_eq!(change.planned["ip_addresses"], addresses);
         }
+    }
+
+    #[tokio::test]
+    async fn a_plan_promises_no_node_while_the_power_is_unknown() {
+        let prior = json!({"name": "a", "node": "hv1"});
+        let mut change = Change::new(prior.clone(), prior);
+        change.planned["running"] = unknown();
+        assert_eq!(Vms::default().plan(None, &mut change).await, Ok(()));
+        assert_eq!(change.planned["node"], unknown());
     }
 }
