@@ -86,6 +86,15 @@ fn a_vm_grows_within_its_limits() {
 }
 
 #[test]
+fn a_size_that_waits_with_another_change_is_listed_as_pending() {
+    let mut c = running(vec![]);
+    c.ok(with(VmSpec { max_vcpus: 8, ..c.vm("a").spec }));
+    c.ok(with(VmSpec { memory_mib: 2048, ..c.vm("a").spec }));
+    let pending: Vec<&str> = c.vm("a").pending_settings().into_iter().map(|(setting, ..)| setting).collect();
+    assert_eq!(pending, ["Memory", "Most vCPUs"]);
+}
+
+#[test]
 fn a_size_that_replaces_its_limit_needs_a_restart() {
     let mut c = running(vec![]);
     let old = c.vm("a");

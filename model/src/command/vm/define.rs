@@ -187,7 +187,8 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
         || vm.machine_type != old.machine_type;
     let boots_others = vm.spec.boot_order != old.spec.boot_order && vm.spec.booted() != old.spec.booted();
     let is_resized = vm.spec.vcpus != old.spec.vcpus || vm.spec.memory_mib != old.spec.memory_mib;
-    let keeps_size = is_resized && !vm.spec.is_resizable();
+    // A node resizes only a guest that has the spec's other settings.
+    let keeps_size = is_resized && (!vm.spec.is_resizable() || old.is_restart_pending());
     let needs_restart =
         has_unlisted_change || boots_others || keeps_size || hardware(&vm.spec) != hardware(&old.spec);
     // A running guest still writes to a disk that its spec no longer names. Another VM could then get the
