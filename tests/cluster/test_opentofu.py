@@ -642,6 +642,20 @@ def test_the_apply_after_an_interrupted_shutdown_waits_for_it(start_cluster):
     tofu.apply()
 
 
+@pytest.mark.parametrize(("old", "new"), [("vcpus  = 1", "vcpus = 2"), ('"scsi"', '"virtio"')], ids=["restart", "shutdown"])
+def test_the_apply_after_an_interrupted_restart_boots_the_guest_once(start_cluster, old, new):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + ONE_VM.replace("shutdown_grace_seconds = 1", "shutdown_grace_seconds = 15\n allow_restart = true"))
+    tofu.apply()
+    tofu.edit(old, new)
+    with subprocess.Popen([TOFU, "apply", "-auto-approve"], env=tofu.environment, start_new_session=True) as apply:
+        wait_for("its shutdown", lambda: pvc("vm info a")["status"]["phase"] == "VM_PHASE_SHUTTING_DOWN")
+        os.killpg(apply.pid, signal.SIGINT)
+        assert apply.wait(60) == 1
+    tofu.apply()
+    assert boots("a") == "2"
+
+
 def test_no_apply_succeeds_without_the_pool_and_the_size_of_a_disk(start_cluster):
     hosts = start_cluster("--hosts 1")
     hosts.local("exec hv1 -- mkdir -p /var/lib/pvc/own")

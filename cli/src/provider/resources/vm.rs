@@ -8,7 +8,9 @@ use pvc_proto::call::Reflected as _;
 use pvc_proto::v1::{CreateVmRequest, Disk, ListNetworksRequest, Nic, Power, RestartVmRequest, Vm, VmSpec};
 use serde_json::{Value, json};
 
-use super::vm_apply::{await_guest, change_settings, complete_settings, restart_warning, set_power};
+use super::vm_apply::{
+    await_guest, await_shutdown, change_settings, complete_settings, restart_warning, set_power,
+};
 use super::vm_lookup::{MUST_BE_OFF, find, is_on, name, present, should_run, shown_vm};
 use super::vm_plan::{plan_creation, plan_replacement, plan_tainted, preview, smallest};
 use super::vm_removal::{leftover_volumes, read_leftovers, remove, remove_volumes};
@@ -190,7 +192,7 @@ impl Resource for Vms {
     }
 
     async fn update(&self, api: &Api, change: &mut Change) -> Result<(), Failure> {
-        let before = present(api, &change.prior).await?;
+        let before = await_shutdown(api, change).await?;
         let may_restart = change.planned["allow_restart"] == true;
         // Others may have started or stopped it since the plan.
         let switches = should_run(&change.prior) != should_run(&change.planned) || change.changes(UNFINISHED);

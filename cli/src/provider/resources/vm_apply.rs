@@ -133,6 +133,29 @@ pub(super) async fn set_power(api: &Api, vm: &Vm, is_to_run: bool) -> Result<(),
     }
 }
 
+fn wait_seconds(change: &Change) -> u64 {
+    change.planned["wait_seconds"].as_u64().unwrap_or(WAIT_SECONDS_DEFAULT)
+}
+
+/// The VM when its guest is not shutting down. Until then it counts as running with its old settings: a change that needs it off
+/// would be refused, and a restart would be repeated.
+pub(super) async fn await_shutdown(api: &Api, change: &Change) -> Result<Vm, Failure> {
+    let seconds = wait_seconds(change);
+    let began = Instant::now();
+    loop {
+        let vm = present(api, &change.prior).await?;
+        if vm.status.as_ref().is_none_or(|status| status.phase() != VmPhase::ShuttingDown) {
+            return Ok(vm);
+        }
+        if began.elapsed() > Duration::from_secs(seconds) {
+            let detail = format!("waited {seconds} s for its shutdown");
+            return Err(Failure::new(Exit::TaskFailed, format!("vm/{}", name(&vm)), detail)
+                .help(format!("pvc vm log {}", name(&vm))));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// A start or a shutdown goes on in the cluster after an interrupted apply, and `desired` then shows nothing that is left to do.
 /// None: the VM has reached that state.
 fn missing_power(vm: &Vm) -> Option<String> {
@@ -152,7 +175,7 @@ pub(super) async fn await_guest(api: &Api, change: &Change, is_to_run: bool) -> 
     let plugs = change.is_update() && (changes_devices || change.changes(UNFINISHED));
     let switches = change.is_update() && (change.changes("running") || change.changes(UNFINISHED));
     let wanted = if is_to_run && should_run(planned) { text(&planned["wait_for"]) } else { "" };
-    let seconds = planned["wait_seconds"].as_u64().unwrap_or(WAIT_SECONDS_DEFAULT);
+    let seconds = wait_seconds(change);
     let began = Instant::now();
     loop {
         let vm = present(api, planned).await?;
