@@ -18,6 +18,11 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A backup may hold a VM for so long.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// Whether a task is in the way. `volume-unused` does not tell: it is also the refusal to delete a VM's disk.
+fn is_busy(refusal: &Failure) -> bool {
+    refusal.rule.ends_with("-busy") || ["disk-not-copied", "snapshot-unused"].contains(&refusal.rule.as_str())
+}
+
 #[derive(Clone)]
 pub(super) struct Api {
     pub session: Session,
@@ -74,9 +79,7 @@ impl Api {
         let deadline = Instant::now() + BUSY_TIMEOUT;
         loop {
             match self.session.call(request.clone()).await {
-                Err(refusal) if refusal.rule.ends_with("-busy") && Instant::now() < deadline => {
-                    sleep(POLL_INTERVAL).await
-                }
+                Err(refusal) if is_busy(&refusal) && Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 answer => return answer,
             }
         }
