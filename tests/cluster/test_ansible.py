@@ -278,6 +278,24 @@ def test_ansible_waits_for_other_tasks_and_for_the_gateway(start_site):
         assert outcomes(removal.result()) == ["changed"] and not names()
 
 
+def test_ansible_continues_after_a_timeout(start_site):
+    ansible = start_site().ansible
+    # Without an operating system, a shutdown takes the whole grace period.
+    slow = {"name": "slow", "state": "started", "spec": SMALL | {"shutdown_grace_seconds": 15}}
+    restart = slow | {"spec": {"watchdog": True}, "allow_restart": True}
+    _, interrupted, again = ansible.vm(slow, restart | {"timeout": 1}, restart)
+    assert_failed(interrupted, "timeout after 1 s", changed=True)
+    assert outcomes([again]) == ["ok"] and again["vm"]["boot_generation"] == 2
+
+    _, interrupted, removed = ansible.vm(
+        {"name": "slow", "spec": {"shutdown_grace_seconds": 3600}},
+        {"name": "slow", "state": "absent", "timeout": 1},
+        {"name": "slow", "state": "absent", "force": True, "timeout": 60},
+    )
+    assert_failed(interrupted, "timeout after 1 s", changed=True)
+    assert outcomes([removed]) == ["changed"] and not names()
+
+
 @pytest.mark.long
 def test_ansible_lists_vms(start_site):
     site = start_site()

@@ -155,6 +155,9 @@ class Convergence:
             self._wait.running(self._wanted.wait_for)
 
     def _restart_if_allowed(self) -> None:
+        if self._wanted.allow_restart and not self._check_mode and view.power(self._vm) == "on":
+            # A restart that is under way makes another one needless.
+            self._outcome.after = self._wait.shutdown()
         if not self._vm["status"]["restart_pending"] or view.power(self._vm) != "on":
             return
         if self._wanted.allow_restart:
@@ -173,6 +176,9 @@ class Convergence:
 
     def _remove(self) -> None:
         if not self._check_mode:
+            if self._wanted.force and view.power(self._vm) != "on" and view.state(self._vm) == "shutting_down":
+                # The removal would wait for this shutdown.
+                self._switch_off()
             # The removal is asked for first: if the cluster has another objection, the guest keeps running.
             try:
                 self._delete()

@@ -111,6 +111,17 @@ class Waiting:
 
         self._until(probe)
 
+    def shutdown(self) -> Vm:
+        """The VM when its guest is not shutting down."""
+
+        def probe() -> Vm:
+            vm = self._api.get_vm(self._name)
+            if view.state(vm) == "shutting_down":
+                raise _NotYet(view.describe_state(vm))
+            return vm
+
+        return self._until(probe)
+
     def settled(self) -> Vm | None:
         """The VM, or None. One that is being removed can't be changed, and its name is not free yet."""
 
