@@ -414,6 +414,24 @@ def test_no_vm_gets_a_volume_that_is_deleted_with_another_one(start_cluster):
     tofu.refuses("plan", "may be deleted with it")
 
 
+def test_no_vm_gets_a_volume_of_one_whose_replacement_is_planned_at_the_same_time(start_cluster):
+    start_cluster("--hosts 1")
+    make_image()
+    pvc("image add os image.raw")
+
+    def vm(name, disks):
+        settings = f'name = "{name}"\n vcpus = 1\n memory = "32M"\n running = false'
+        return f'resource "pvc_vm" "{name}" {{\n {settings}\n disks = {{ {disks} }}\n}}\n'
+
+    own = 'root = { size = "4M", delete_with_vm = true }, data = { size = "2M", delete_with_vm = true }'
+    tofu = Tofu(HEADER + vm("a", own) + vm("b", 'root = { size = "1M" }'))
+    tofu.apply()
+    tofu.edit(own, 'root = { image = "os", delete_with_vm = true }')
+    tofu.edit('root = { size = "1M" }', 'root = { size = "1M" }, data = { volume = "a-data", size = "2M" }')
+    for _ in range(5):
+        tofu.refuses("plan", "may be deleted with it")
+
+
 def test_a_reservation_belongs_to_one_resource(start_cluster):
     start_cluster("--hosts 1")
     pvc("network add 7 -d lan -n lan.example -i 10.7.0.0/24 -g 10.7.0.1")

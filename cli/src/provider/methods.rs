@@ -206,12 +206,14 @@ impl Provider {
         let mut change =
             Change { present, before, is_known: is_wholly_known(&config), ..Change::new(prior, planned) };
         if change.is_update() {
-            kind.resource.note_untainted(&change.prior);
             change.replacing = state::replacing(&kind.attributes, &change.present, &change.planned);
         }
         let mut outcome = Ok(());
         if !change.planned.is_null() && change.planned != change.prior {
             outcome = kind.resource.plan(self.api().ok().as_ref(), &mut change).await;
+        }
+        if change.is_update() && change.replacing.is_empty() {
+            kind.resource.note_staying(&change.prior);
         }
         // The cluster would refuse too, but only after other changes, such as the VM's shutdown.
         if change.prior["protected"] == true && (change.planned.is_null() || !change.replacing.is_empty()) {

@@ -92,8 +92,8 @@ pub(super) trait Resource {
     /// Gets each stored or refreshed state, before the plan of its object.
     fn remember(&self, _state: &Value) {}
 
-    /// Gets the state of an object whose plan has come with it, so it is not tainted.
-    fn note_untainted(&self, _state: &Value) {}
+    /// Gets the state of an object whose plan keeps it. With `-replace`, the plan of its replacement follows at once.
+    fn note_staying(&self, _state: &Value) {}
 
     /// Checks a creation or an update, and completes its plan. Without `api`, the provider's configuration is not known yet.
     async fn plan(&self, api: Option<&Api>, change: &mut Change) -> Result<(), Failure>;

@@ -111,7 +111,7 @@ impl Resource for Vms {
         self.states.remember(state);
     }
 
-    fn note_untainted(&self, state: &Value) {
+    fn note_staying(&self, state: &Value) {
         self.states.note_staying(state);
     }
 

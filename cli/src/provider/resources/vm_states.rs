@@ -63,6 +63,8 @@ impl States {
     pub async fn refuse_endangered_volumes(&self, api: &Api, change: &Change) -> Result<(), Failure> {
         let own = [&change.prior, &change.before].into_iter().find(|state| !state.is_null());
         let own_name = text(&own.unwrap_or(&change.planned)["name"]);
+        // For a moment, a VM with `-replace` seems to stay. One that this VM depends on does so before and after these calls.
+        let stayed = self.staying.borrow().clone();
         for name in vm_devices::added_volumes(change) {
             let found = api.get(GetVolumeRequest { name: name.clone(), consistency: 0 }).await?;
             let Some(volume) = found.filter(|volume| volume.goes_with_vm && volume.used_by != own_name)
@@ -79,7 +81,8 @@ impl States {
                 Some(state) => vm_devices::own_volumes(api, &vm, &state).await?.deleted.contains(&name),
                 None => true,
             };
-            if may_be_deleted && !self.stays(&uid) {
+            let stays = stayed.contains(&uid) && self.stays(&uid);
+            if may_be_deleted && !stays {
                 let detail = format!("volume {name} is a disk of vm/{owner}, and may be deleted with it");
                 return Err(Failure::usage(format!("vm/{}", text(&change.planned["name"])), detail)
                     .rule("volume-one-user")
