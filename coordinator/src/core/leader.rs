@@ -1,5 +1,6 @@
 //! The leader's node name. The store identifies members by number, and users know nodes by name.
 
+use pvc_model::fence::is_going_down;
 use pvc_model::primary::votes;
 use pvc_model::{Name, Node, World};
 use raft_store::{MemberId, Store};
@@ -10,9 +11,12 @@ pub fn leader_name(store: &Store, world: &World) -> Option<Name> {
     member_name(world, leader)
 }
 
-/// The member that takes over from a leader that is about to stop.
+/// The member that takes over from a leader that is about to stop. One that is about to stop too would hand the
+/// leadership back, and no leader would last long enough to notice a dead host.
 pub fn next_leader(store: &Store, world: &World, is_eligible: impl Fn(&Node) -> bool) -> Option<MemberId> {
-    let is_healthy = |node: &Node| votes(node) && node.is_reachable() && !node.is_denied_lease();
+    let is_healthy = |node: &Node| {
+        votes(node) && node.is_reachable() && !node.is_denied_lease() && !is_going_down(world, node)
+    };
     let status = store.status().borrow().clone();
     status.successor(|id| member_node(world, id).is_some_and(|node| is_healthy(node) && is_eligible(node)))
 }

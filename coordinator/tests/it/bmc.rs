@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pvc_coordinator::core::CoordinatorOptions;
 use pvc_coordinator::core::power::{
     BmcAccess, BmcFault, BmcRelay, FakeBmcs, Inspection, Power, PowerError, PowerState,
 };
+use pvc_coordinator::core::{CoordinatorOptions, next_leader};
 use pvc_coordinator::services::Nodes;
 use pvc_model::feature::OURS;
 use pvc_model::node::NodeFacts;
@@ -390,6 +390,22 @@ async fn another_leader_powers_the_leaders_host_off() {
     sleep(Duration::from_secs(30)).await;
     assert_eq!(rack.orders(), ["off b1:623"]);
     assert_ne!(leader().await, Some(name("hv1")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_leader_hands_over_to_a_host_that_is_to_lose_its_power() {
+    let (api, rack) = upgraded().await;
+    set(&api, "hv2", "b2").await;
+    let leader = api.cluster.leader().await.1;
+    let may_lead =
+        || next_leader(leader.store(), &leader.world(), |node| node.meta.name == name("hv2")).is_some();
+    assert!(may_lead());
+    rack.fail("b2:623", BmcFault::Dead);
+    let action = v1::PowerAction::Off.into();
+    let request = v1::SetNodePowerRequest { name: "hv2".into(), action, no_wait: true, ..Default::default() };
+    nodes(&api).await.set_node_power(admin(request)).await.expect("accepted");
+    sleep(Duration::from_secs(1)).await;
+    assert!(!may_lead());
 }
 
 #[tokio::test(start_paused = true)]

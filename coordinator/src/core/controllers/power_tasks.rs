@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use pvc_model::bmc::{PowerChange, PowerOrder};
 use pvc_model::change::Collection;
 use pvc_model::command::{PowerReport, may_order_power};
-use pvc_model::fence::{BMC_CONTRADICTED, FencePhase, ProofKind, is_going_down, is_worked_on};
+use pvc_model::fence::{BMC_CONTRADICTED, FencePhase, ProofKind, is_worked_on};
 use pvc_model::task::Subject;
 use pvc_model::{Command, Name, Rejection, Timestamp, World};
 use tokio::task::JoinSet;
@@ -168,7 +168,7 @@ impl Stage {
     fn successor(&self) -> Option<u64> {
         self.leader.leader().filter(|leader| *leader == self.node)?;
         let world = self.leader.world_for_power_cut(&self.node);
-        next_leader(self.leader.store(), &world, |node| !is_going_down(&world, node))
+        next_leader(self.leader.store(), &world, |_| true)
     }
 
     /// Returns the BMC that has read the power as `to`.
