@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pvc_model::Name;
 use pvc_model::leaving::{Leaving, OnShutdown};
+use pvc_model::{Name, Revision};
 use pvc_process::Cmd;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -55,14 +55,19 @@ pub async fn leave(mut deps: Deps) -> Left {
     if let Some(leaving) = order_to_power_off(&deps.view.borrow()) {
         return over(leaving).unwrap_or(Left::NotInTime);
     }
-    if let Err(why) = announce(&deps).await {
-        return Left::Unheard(why);
-    }
+    let mut announced: Option<Revision> = None;
     let mut heard = Instant::now();
     loop {
-        let leaving =
-            deps.view.borrow_and_update().node.as_ref().and_then(|node| node.status.leaving.clone());
-        if let Some(left) = leaving.as_ref().and_then(over) {
+        let view = deps.view.borrow_and_update().clone();
+        let leaving = view.node.as_ref().and_then(|node| node.status.leaving.as_ref());
+        // The cancellation of a shutdown of the cluster makes the cluster forget this one too.
+        if announced.is_none_or(|revision| leaving.is_none() && view.revision > revision) {
+            match announce(&deps, until).await {
+                Ok(revision) => announced = Some(revision),
+                Err(why) => return Left::Unheard(why),
+            }
+            heard = Instant::now();
+        } else if let Some(left) = leaving.and_then(over) {
             return left;
         }
         let now = Instant::now();
@@ -114,9 +119,9 @@ fn over(leaving: &Leaving) -> Option<Left> {
     }
 }
 
-async fn announce(deps: &Deps) -> Result<(), String> {
+async fn announce(deps: &Deps, until: Instant) -> Result<Revision, String> {
     let since = Instant::now();
-    let within_seconds = u32::try_from(deps.within.as_secs()).unwrap_or(u32::MAX);
+    let within_seconds = until.saturating_duration_since(since).as_secs_f64().round() as u32;
     loop {
         let session = deps.view.borrow().session;
         let said = match session {
@@ -124,7 +129,7 @@ async fn announce(deps: &Deps) -> Result<(), String> {
             _ => deps.link.leave_node(&deps.me, session, within_seconds).await,
         };
         match said {
-            Ok(_) => return Ok(()),
+            Ok(revision) => return Ok(revision),
             Err(refused @ LinkError::Rejected(_)) => return Err(refused.to_string()),
             Err(error) if since.elapsed() >= LEADERLESS => return Err(error.to_string()),
             Err(error) => tracing::debug!(

@@ -93,3 +93,21 @@ async fn a_guest_that_does_not_go_holds_it_up_for_a_while_only() {
     lab.pass(20.0).await;
     assert_eq!(leaving.await.expect("no panic"), Left::NotInTime);
 }
+
+#[tokio::test(start_paused = true)]
+async fn it_goes_on_when_a_shutdown_of_the_cluster_is_cancelled() {
+    let mut lab = Lab::of(&["hv1", "hv2"]).await;
+    lab.ok(RaiseLevel { leader: pvc_model::feature::OURS });
+    lab.running("a", "hv1").await;
+    lab.hosts.faults(&name("hv1"), |faults| faults.deaf_guests = true);
+    lab.ok(ShutDownCluster { grace_seconds: 20 });
+    let leaving = lab.leave(0);
+    lab.pass(1.0).await;
+    let world = lab.leader.world();
+    let (shutdown, _) = world.cluster_shutdown().expect("it waits for the guest");
+    lab.ok(CancelTask { name: shutdown.meta.name.clone() });
+    lab.pass(120.0).await;
+    assert!(leaving.is_finished());
+    assert_eq!(leaving.await.expect("no panic"), Left::Empty);
+    assert_eq!(lab.writer("a"), "hv2");
+}
