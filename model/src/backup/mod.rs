@@ -35,6 +35,9 @@ use crate::vm::Vm;
 use crate::volume::{Overlay, Volume};
 use crate::world::World;
 
+/// The names of the old disks of an instant restore begin with this.
+pub(crate) const REPLACED: &str = "replaced-";
+
 pub const REPOSITORIES_MAX: usize = 16;
 pub const PLANS_MAX: usize = 64;
 /// How many files, and how many backups, of each kind a repository's status lists.
@@ -234,6 +237,12 @@ impl World {
     pub fn overlays(&self) -> impl Iterator<Item = (&Arc<Volume>, &Overlay)> {
         let volumes = self.volumes.values().take_while(|_| !self.repositories.is_empty());
         volumes.filter_map(|volume| Some((volume, volume.status.overlay.as_deref()?)))
+    }
+
+    /// Whether it is an old disk of an instant restore, and will be deleted when the new ones are complete.
+    pub fn is_replaced_disk(&self, volume: &Volume) -> bool {
+        volume.meta.name.as_str().starts_with(REPLACED)
+            && self.overlays().any(|(_, overlay)| overlay.keeps(volume.meta.uid))
     }
 
     /// The VM whose backups have the volume. None: it needs backups of its own, as images and CDs do.

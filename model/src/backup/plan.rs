@@ -114,6 +114,7 @@ impl BackupPlan {
         self.spec.volumes
             && volume.status.phase == VolumePhase::Ready
             && world.backed_up_with(volume).is_none()
+            && !world.is_replaced_disk(volume)
     }
 
     /// The time for which an object needs a backup. Missed times before it need none.

@@ -115,7 +115,7 @@ pub(super) fn exchange(
             left.status.firmware_of = (is_first && moves).then(|| old.uid()).into_iter().collect();
             if is_instant {
                 let number = new.meta.name.as_str().trim_start_matches(RESTORING);
-                left.meta.name = format!("{}{number}", replacement::REPLACED).parse().expect("it is short");
+                left.meta.name = format!("{}{number}", crate::backup::REPLACED).parse().expect("it is short");
                 left.status.task = None;
                 refuse_taken(&draft.world, &left.meta.name)?;
                 draft.put_volume(left);

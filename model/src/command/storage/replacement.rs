@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::volume::{make, to_be_deleted};
 use super::worker::give_worker;
+use crate::backup::REPLACED;
 use crate::claim::{self, Mode, VolumePart};
 use crate::command::draft::Draft;
 use crate::feature;
@@ -12,9 +13,6 @@ use crate::rejection::Rejection;
 use crate::vm::Vm;
 use crate::volume::{Volume, VolumePhase, VolumeSpec};
 use crate::world::World;
-
-/// The names of the old disks of an instant restore begin with this.
-pub(in crate::command) const REPLACED: &str = "replaced-";
 
 pub(super) fn copy_name(task: &Name) -> Name {
     format!("moving-{task}").parse().expect("a task's name is short")

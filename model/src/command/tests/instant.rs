@@ -2,7 +2,7 @@
 
 use super::backups::{back_up, end, with_repository};
 use super::saved_vms::{MIB, begin, settle};
-use crate::backup::{Boot, TestCriteria, TestRun, Verdict, Work};
+use crate::backup::{BackupPlan, Boot, TestCriteria, TestRun, Verdict, Work};
 use crate::change::Object;
 use crate::command::Command::*;
 use crate::command::{
@@ -15,7 +15,7 @@ use crate::pool::{Pool, PoolKind, PoolSpec};
 use crate::task::TaskState::{Cancelled, Failed, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{ObservedPhase, VmSpec};
-use crate::volume::VolumePhase;
+use crate::volume::{Volume, VolumePhase};
 use crate::{Command, Name};
 
 fn restored(volumes: &[&str]) -> RestoredVm {
@@ -142,6 +142,22 @@ fn all_old_disks_stay_until_the_last_merge_is_complete() {
     assert_eq!(kept(&c), 2);
     finish_merge(&mut c, "logs");
     assert_eq!(kept(&c), 0);
+}
+
+#[test]
+fn no_plan_backs_up_an_old_disk_that_is_about_to_be_deleted() {
+    let mut c = super::schedule::with_plan();
+    let mut plan = BackupPlan::clone(&c.world.backup_plans[&name("nightly")]);
+    plan.spec.volumes = true;
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    let old = c.world.volumes[&name("root")].meta.uid;
+    let task = boot(&mut c, "a", &["root"], Boot::Instant);
+    assert_eq!(settle(&mut c, &task).0, Succeeded);
+    let mut old_disk = Volume::clone(c.world.volumes_with_uid(old).next().expect("it stays"));
+    assert!(!plan.covers_volume(&c.world, &old_disk));
+    old_disk.meta.name = name("renamed");
+    assert!(plan.covers_volume(&c.world, &old_disk));
 }
 
 #[test]
