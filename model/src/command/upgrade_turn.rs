@@ -66,7 +66,9 @@ impl<'t, 'd> Turn<'t, 'd> {
         name: &'t Name,
     ) -> Option<Self> {
         let node = draft.world.nodes.get(name)?.clone();
-        let own = upgrade.nodes.get(name)?.clone();
+        let mut own = upgrade.nodes.get(name)?.clone();
+        // The last leader's clock may have been ahead.
+        own.since = own.since.min(draft.context.now);
         let since = draft.context.now.millis_since(own.since);
         Some(Turn { draft, upgrade, sight, host: sight.hosts.get(name), node, name, own, since })
     }

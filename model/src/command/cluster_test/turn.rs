@@ -68,6 +68,8 @@ pub(super) fn take(
     let phase = turn.phase;
     let is_ending = test.is_ending(&draft.world);
     let node = Node::clone(&draft.world.nodes[&name]);
+    // The last leader's clock may have been ahead.
+    test.since = test.since.min(draft.context.now);
     let since = draft.context.now.millis_since(test.since);
     let mut taking = Taking { draft, test, sight, node, turn, since };
     let next = match phase {

@@ -38,7 +38,10 @@ pub(super) fn take(
     cancelled: bool,
 ) -> Option<String> {
     let (name, step, now) = (own.node.clone(), own.step, draft.context.now);
-    let (node, since) = (Node::clone(&draft.world.nodes[&name]), now.millis_since(change.since));
+    let node = Node::clone(&draft.world.nodes[&name]);
+    // The last leader's clock may have been ahead.
+    change.since = change.since.min(now);
+    let since = now.millis_since(change.since);
     let mut turn = Turn { draft, sight, host, node, own, since };
     let next = match step {
         ChangeStep::Emptying | ChangeStep::Yielding if cancelled => {

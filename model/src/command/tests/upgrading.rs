@@ -54,6 +54,22 @@ fn no_host_gets_an_order_after_a_recovery() {
 }
 
 #[test]
+fn a_turn_does_not_wait_for_the_clock_of_an_earlier_leader() {
+    const HOUR: u64 = 3_600_000;
+    let mut s = Site::new();
+    s.c.now += HOUR;
+    s.begin(plain()).expect("begins");
+    while s.c.world.last_upgrade().unwrap().nodes[&name("hv4")].step != UpgradeStep::Settling {
+        s.tick();
+    }
+    s.c.now -= HOUR;
+    for _ in 0..20 {
+        s.tick();
+    }
+    assert_eq!(s.c.world.last_upgrade().unwrap().nodes[&name("hv4")].step, UpgradeStep::Done);
+}
+
+#[test]
 fn an_upgrade_that_waits_writes_nothing() {
     let mut s = Site::new();
     s.begin(plain()).expect("begins");
