@@ -175,7 +175,10 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
         return draft.set_stage(name, 0, "its VMs have not been counted yet since a restore or recovery");
     }
     // The work on a fenced host's own disks waits for its return.
-    if let Some(message) = volume_work(&draft.world, of).filter(|_| !node.is_fenced()) {
+    if let Some(mut message) = volume_work(&draft.world, of).filter(|_| !node.is_fenced()) {
+        if !node.is_reachable() {
+            message.push_str(&format!("; the node is not reachable. If it is dead: pvc node fence {of}"));
+        }
         return draft.set_stage(name, 1, &message);
     }
     if let Some(why) = ceph::needs_host(&draft.world, of) {

@@ -59,6 +59,15 @@ fn is_flush_without_target(world: &World, task: &Task, dead: &Name) -> bool {
         && world.nodes.values().all(|node| node.spec.maintenance || node.meta.name == *dead)
 }
 
+/// An empty node in maintenance is not fenced by the cluster, so it may still be working on its volumes.
+fn awaits_volume_work(world: &World, task: &Task, dead: &Name) -> bool {
+    matches!(task.kind, TaskKind::NodeFlush { .. })
+        && task.subject.name() == Some(dead)
+        && world.nodes.get(dead).is_some_and(|node| !node.is_fenced())
+        && world.vms_placed_on(dead).all(|vm| !vm.has_guest())
+        && world.volumes_of_worker(dead).any(|volume| is_on(world, volume, dead))
+}
+
 fn needs(world: &World, task: &Task, dead: &Name) -> bool {
     let uid = task.subject.uid();
     let files = task.kind.files().iter().filter_map(|file| file.volume.as_ref());
@@ -69,6 +78,7 @@ fn needs(world: &World, task: &Task, dead: &Name) -> bool {
     task.kind == TaskKind::ClusterTest
         || holds_up_turns(world, task, dead)
         || is_flush_without_target(world, task, dead)
+        || awaits_volume_work(world, task, dead)
         || volumes.any(|volume| is_on(world, volume, dead))
         || world.vm_by_uid(uid).is_some_and(|vm| may_wait(world, vm, dead))
 }
