@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pvc_coordinator::core::{self, Load, Progress, SubmitError};
+use pvc_coordinator::core::{self, Committed, Load, Progress, SubmitError};
 use pvc_model::command::PrimaryReport;
 use pvc_model::guard::Guard;
 use pvc_model::{Name, Revision, Uid};
@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::asking::{AskError, Asking};
 use crate::simulated::leases::LeaseBook;
-use crate::simulated::net::{CallError, Net, Place};
+use crate::simulated::net::{CallError, Endpoint, Net, Place};
 
 /// Time limit for the answer to a report. After that, the agent repeats the report.
 const REPORT_WITHIN: Duration = Duration::from_secs(5);
@@ -195,18 +195,41 @@ impl CoordinatorLink for SimLink {
     }
 
     async fn report(&self, report: Report) -> Result<Revision, LinkError> {
+        let net = self.net().clone();
+        let here = self.here;
         let asked = self.asking.leader(REPORT_WITHIN, PATIENCE, move |there| {
-            let Report { node, session, vms, volumes, facts, count, request_id } = report.clone();
+            let net = net.clone();
+            let report = report.clone();
             async move {
-                if let Some(GuestCount { incarnation, guests }) = count {
-                    there.coordinator.count_guests(&node, session, incarnation, guests).await?;
-                }
-                there.coordinator.report(&node, session, vms, volumes, facts, Some(request_id)).await
+                let Some(way) = detour(&net, here, &there) else { return submit(there, report).await };
+                let forwarded = net.call(way.via, way.leader, PATIENCE, move |leader| submit(leader, report));
+                forwarded.await.unwrap_or_else(|error| Err(SubmitError::Unknown(error.to_string())))
             }
         });
         self.awake().await;
         Ok(asked.await.map_err(link_error)?.revision)
     }
+}
+
+struct Detour {
+    via: Place,
+    leader: Place,
+}
+
+/// Like the authentication layer, a coordinator forwards the report of a node that does not reach the leader.
+fn detour(net: &Net, node: Place, there: &Endpoint) -> Option<Detour> {
+    let member = there.store.status().borrow().id;
+    let via = Place::of_node(&core::member_name(&there.coordinator.world(), member)?)?;
+    let leader = Place::of_node(&there.coordinator.leader()?)?;
+    (via != leader && !net.joined(node, leader)).then_some(Detour { via, leader })
+}
+
+async fn submit(there: Endpoint, report: Report) -> Result<Committed, SubmitError> {
+    let Report { node, session, vms, volumes, facts, count, request_id } = report;
+    if let Some(GuestCount { incarnation, guests }) = count {
+        there.coordinator.count_guests(&node, session, incarnation, guests).await?;
+    }
+    there.coordinator.report(&node, session, vms, volumes, facts, Some(request_id)).await
 }
 
 /// The coordinator's end of a stream.
