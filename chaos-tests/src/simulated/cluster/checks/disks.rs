@@ -1,7 +1,8 @@
 //! Compares the volumes of a calm cluster with what its pools hold and its guests write to.
 
+use pvc_model::task::TaskKind;
 use pvc_model::volume::{Volume, VolumePhase};
-use pvc_model::{Name, World};
+use pvc_model::{Name, Task, World};
 
 use crate::simulated::cluster::context::SimContext;
 use crate::simulated::storage::{PoolKind, SimPool, volume_of};
@@ -49,10 +50,18 @@ fn of_pool(pool: &SimPool, world: &World, ailments: &mut Vec<String>) {
     }
 }
 
-/// The old disk of an instant restore stays if a user works on it, for example moves it to another pool.
+/// The old disk of an instant restore stays if a user works on it, for example moves it to another pool, or removes its VM.
 fn is_taken_over(world: &World, volume: &Name) -> bool {
-    let mut tasks = world.tasks.values().filter(|task| task.subject.name() == Some(volume));
-    volume.as_str().starts_with("replaced-") && tasks.any(|task| task.actor.starts_with("admin/"))
+    let Some(suffix) = volume.as_str().strip_prefix("replaced-") else { return false };
+    let restore = world.tasks.values().find(|task| suffix.starts_with(task.meta.name.as_str()));
+    let removes_vm = |task: &Task| {
+        task.kind == TaskKind::VmDelete
+            && restore.is_some_and(|restore| {
+                task.subject.uid() == restore.subject.uid() && task.started >= restore.started
+            })
+    };
+    let mut tasks = world.tasks.values().filter(|task| task.actor.starts_with("admin/"));
+    tasks.any(|task| task.subject.name() == Some(volume) || removes_vm(task))
 }
 
 fn of_leftovers(world: &World, volume: &Volume, ailments: &mut Vec<String>) {

@@ -141,6 +141,13 @@ impl Book {
             // The migration was interrupted. The cluster reports that this copy may have the last writes.
             if volume.status.task.is_none() && volume.status.phase == VolumePhase::Ready {
                 self.successors.retain(|_, copy| *copy != new);
+                // Nothing is promised of what it has received, but its backups must have that.
+                let found = self.contents.read(new, None);
+                if by_uid(before, new).is_some_and(|old| old.status.task.is_some())
+                    && found != self.latest(new)
+                {
+                    self.volumes.insert(new, History::new(found));
+                }
             }
             return;
         }
