@@ -26,6 +26,10 @@ const DURATION: Duration = Duration::from_secs(240);
 const ROUNDS_MAX: usize = 14;
 const GUESTS: usize = 2;
 const REQUESTS_PER_ROUND: usize = 5;
+/// A guest ends within this time after its power button, perhaps in the next round.
+const GUEST_SHUTDOWN_SECONDS: u64 = 3;
+const GUEST_HAS_ENDED: [&str; 4] =
+    ["lost during the migration", "its guest has stopped", "its guest ended before", "ended on its own"];
 /// Two such VMs on one host are worth a balance.
 pub const MEMORY_MIB: u64 = 2048;
 
@@ -102,8 +106,13 @@ impl Round<'_> {
         let closes_nodes = self
             .has(|other| matches!(other.kind, TaskKind::NodeShutdown { .. } | TaskKind::NodeFlush { .. }));
         // The guest has already got the power button, and ends at any moment.
-        let has_cancelled_shutdown =
-            self.has(|other| other.state == TaskState::Cancelled && presses_power_button(other));
+        let is_cancelled_shutdown =
+            |other: &Task| other.state == TaskState::Cancelled && presses_power_button(other);
+        let has_just_ended = |other: &Task| {
+            other.ended.is_some_and(|ended| ended.plus_seconds(GUEST_SHUTDOWN_SECONDS) >= task.started)
+        };
+        let has_cancelled_shutdown = self.has(is_cancelled_shutdown)
+            || self.world.tasks.values().any(|other| is_cancelled_shutdown(other) && has_just_ended(other));
         let cuts = |other: &Task, needs_force: bool| {
             let is_cut =
                 |change: &PowerChange| change.order != PowerOrder::On && (change.force || !needs_force);
@@ -153,14 +162,21 @@ impl Round<'_> {
             // A new leader can't tell whether its predecessor has cut the power.
             || has_shut_host_down && task.kind.power().is_some() && says("the leader has changed")
             || has_cancelled_shutdown
-                && ["lost during the migration", "its guest has stopped"].into_iter().any(says)
+                && GUEST_HAS_ENDED.into_iter().any(says)
+            // Nor does a change of power wait for such a VM, or for a node's turn.
+            || has_switched_power && task.kind.target().is_some_and(|to| says(&format!("node {to} is fenced")))
+            || has_switched_power && takes_turns && says("it is not reachable")
             || Operation::of(&task.kind) == Ok(Operation::BackupRemoveMatching) && says("removed, but not")
     }
 
     fn is_removed(&self, task: &Task) -> bool {
         let uid = task.subject.uid();
         match task.subject {
-            Subject::Vm { .. } => self.world.vm_by_uid(uid).is_none(),
+            // A restore may have brought its uid back.
+            Subject::Vm { .. } => {
+                self.world.vm_by_uid(uid).is_none()
+                    || self.has(|other| other.kind == TaskKind::VmDelete && other.subject.uid() == uid)
+            }
             Subject::Volume { .. } => self.world.volumes_with_uid(uid).next().is_none(),
             _ => false,
         }
