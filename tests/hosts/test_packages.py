@@ -237,7 +237,15 @@ def a_host_leaves_and_joins_again(first, second):
     wait_for("the guest is back", lambda: place(first, "web1") == second.name, within=60)
     refused = second.run(*leave, check=False)
     assert "VMs run on this host (web1)" in refused, f"{second.name} leaves with a guest:\n{refused}"
+    second.run("mkdir", "/srv/own")
+    pvc("storage pool add own --local-directory /srv/own --nodes", second.name, on=first)
+    wait_for("the pool", lambda: "own" in pvc("node info", second.name, on=first)["status"]["storage"]["pools"], within=60)
+    pvc("storage volume add spare 1M --pool own --node", second.name, on=first)
     pvc("node flush", second.name, "--wait", on=first)
+    refused = second.run(*leave, check=False)
+    assert "only this host has these volumes: spare" in refused, f"{second.name} leaves with a volume:\n{refused}"
+    pvc("storage volume remove spare", on=first)
+    pvc("storage pool remove own", on=first)
     refused = second.run(*leave, check=False)
     assert f"pvc node remove {second.name}" in refused and pid(second), f"{second.name} does not say how to leave:\n{refused}"
     pvc("node remove", second.name, on=first)

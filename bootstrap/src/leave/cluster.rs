@@ -10,10 +10,11 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use pvc_client::{Client, Connection, Connections, request_id};
 use pvc_identity::Secret;
+use pvc_model::written::listed;
 use pvc_proto::v1::{
     CephStatus, ClusterStatus, DeleteNodeRequest, GetClusterStatusRequest, GetNodeRequest,
-    GetRepositoryKeyRequest, GetStorageRequest, ListRepositoriesRequest, ListVmsRequest, NodeRole,
-    RaftMember, SetVoterRequest, UpdateNodeRequest,
+    GetRepositoryKeyRequest, GetStorageRequest, ListRepositoriesRequest, ListVmsRequest, ListVolumesRequest,
+    NodeRole, RaftMember, SetVoterRequest, UpdateNodeRequest, Volume, VolumePhase, VolumeStatus,
 };
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
@@ -98,12 +99,38 @@ pub async fn find(leaver: &Leaver) -> anyhow::Result<Option<Member>> {
             if vms.len() > names.len() { ", …" } else { "" }
         );
     }
+    let volumes = local_volumes(&client, node).await?;
+    if !volumes.is_empty() {
+        bail!(
+            "only this host has these volumes: {}. Move them to a shared pool, or remove them",
+            listed(volumes)
+        );
+    }
     let status = call(&client, GetClusterStatusRequest {}, LIMIT).await?;
     let is_coordinator = found.spec.as_ref().is_some_and(|spec| spec.role() == NodeRole::Coordinator);
     let note = if is_coordinator { spare(node, &status)? } else { String::new() };
     let others = status.members.iter().filter(|member| member.node != *node);
     let others = others.map(|member| member.address.clone()).collect();
     Ok(Some(Member { is_coordinator, others, note }))
+}
+
+/// The cluster refuses the node's removal for them, but a coordinator has given up its vote by then.
+async fn local_volumes(client: &Client, node: &str) -> anyhow::Result<Vec<String>> {
+    let is_own = |volume: &Volume| {
+        let phase = volume.status.as_ref().map(VolumeStatus::phase);
+        volume.spec.as_ref().is_some_and(|spec| spec.node == node)
+            && matches!(phase, Some(VolumePhase::Creating | VolumePhase::Ready))
+    };
+    let mut names = Vec::new();
+    let mut request = ListVolumesRequest::default();
+    loop {
+        let page = call(client, request.clone(), LIMIT).await?;
+        names.extend(page.volumes.into_iter().filter(is_own).filter_map(|volume| Some(volume.meta?.name)));
+        if page.next_page_token.is_empty() {
+            return Ok(names);
+        }
+        request.page_token = page.next_page_token;
+    }
 }
 
 /// The key of backups that only the cluster has.
