@@ -106,13 +106,13 @@ impl Round<'_> {
         let closes_nodes = self
             .has(|other| matches!(other.kind, TaskKind::NodeShutdown { .. } | TaskKind::NodeFlush { .. }));
         // The guest has already got the power button, and ends at any moment.
-        let is_cancelled_shutdown =
-            |other: &Task| other.state == TaskState::Cancelled && presses_power_button(other);
-        let has_just_ended = |other: &Task| {
-            other.ended.is_some_and(|ended| ended.plus_seconds(GUEST_SHUTDOWN_SECONDS) >= task.started)
-        };
-        let has_cancelled_shutdown = self.has(is_cancelled_shutdown)
-            || self.world.tasks.values().any(|other| is_cancelled_shutdown(other) && has_just_ended(other));
+        let has_cancelled_shutdown = self.has(|other| is_cancelled_shutdown_for(task, other))
+            || self.world.tasks.values().any(|other| {
+                is_cancelled_shutdown_for(task, other)
+                    && other
+                        .ended
+                        .is_some_and(|ended| ended.plus_seconds(GUEST_SHUTDOWN_SECONDS) >= task.started)
+            });
         let cuts = |other: &Task, needs_force: bool| {
             let is_cut =
                 |change: &PowerChange| change.order != PowerOrder::On && (change.force || !needs_force);
@@ -132,6 +132,8 @@ impl Round<'_> {
         let takes_turns = matches!(task.kind, TaskKind::ClusterUpgrade | TaskKind::ClusterNetwork);
         let has_shut_host_down = self.has(|other| matches!(other.kind, TaskKind::NodeShutdown { .. }));
         let has_switched_power = self.has(|other| cuts(other, false));
+        let was_cut =
+            |node: &Name| self.has(|other| cuts(other, false) && other.subject.name() == Some(node));
         let empties_target = self.has(|other| match other.kind {
             TaskKind::NodeFlush { .. } => other.subject.name() == task.kind.target(),
             _ => other.kind == TaskKind::ClusterTest,
@@ -164,8 +166,10 @@ impl Round<'_> {
             || has_cancelled_shutdown
                 && GUEST_HAS_ENDED.into_iter().any(says)
             // Nor does a change of power wait for such a VM, or for a node's turn.
-            || has_switched_power && task.kind.target().is_some_and(|to| says(&format!("node {to} is fenced")))
-            || has_switched_power && takes_turns && says("it is not reachable")
+            || task.kind.target().is_some_and(|to| says(&format!("node {to} is fenced")) && was_cut(to))
+            || takes_turns
+                && says("it is not reachable")
+                && self.world.nodes.keys().any(|node| says(&format!("node {node}:")) && was_cut(node))
             || Operation::of(&task.kind) == Ok(Operation::BackupRemoveMatching) && says("removed, but not")
     }
 
@@ -174,13 +178,25 @@ impl Round<'_> {
         match task.subject {
             // A restore may have brought its uid back.
             Subject::Vm { .. } => {
-                self.world.vm_by_uid(uid).is_none()
-                    || self.has(|other| other.kind == TaskKind::VmDelete && other.subject.uid() == uid)
+                let is_removal = |other: &Task| {
+                    other.kind == TaskKind::VmDelete
+                        && other.subject.uid() == uid
+                        && other.state == TaskState::Succeeded
+                        && other.ended >= Some(task.started)
+                };
+                self.world.vm_by_uid(uid).is_none() || self.has(is_removal)
             }
             Subject::Volume { .. } => self.world.volumes_with_uid(uid).next().is_none(),
             _ => false,
         }
     }
+}
+
+/// Whether `other` may have ended a guest that `task` needs.
+fn is_cancelled_shutdown_for(task: &Task, other: &Task) -> bool {
+    let is_of_vm = |task: &Task| matches!(task.subject, Subject::Vm { .. });
+    let is_same_guest = !is_of_vm(task) || !is_of_vm(other) || task.subject.uid() == other.subject.uid();
+    other.state == TaskState::Cancelled && presses_power_button(other) && is_same_guest
 }
 
 fn presses_power_button(task: &Task) -> bool {
