@@ -74,7 +74,9 @@ fn a_prune_that_is_killed_loses_nothing() {
         kills += 1;
         assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces);
     }
-    assert!(kills > 0 && vault.prune().unwrap().stored_bytes < 7 * MIB);
+    assert!(kills > 0, "the prune has ended before it was killed");
+    let last = vault.prune().unwrap();
+    assert!(last.stored_bytes < 7 * MIB, "after {kills} kills: {}", last.summary);
     vault.has(&id, &disk);
     vault.restic("check --read-data");
 }
