@@ -196,7 +196,9 @@ impl Round<'_> {
 fn is_cancelled_shutdown_for(task: &Task, other: &Task) -> bool {
     let is_of_vm = |task: &Task| matches!(task.subject, Subject::Vm { .. });
     let is_same_guest = !is_of_vm(task) || !is_of_vm(other) || task.subject.uid() == other.subject.uid();
-    other.state == TaskState::Cancelled && presses_power_button(other) && is_same_guest
+    // A clone needs the guest of its source.
+    let is_needed = is_same_guest || task.kind.creates_vm();
+    other.state == TaskState::Cancelled && presses_power_button(other) && is_needed
 }
 
 fn presses_power_button(task: &Task) -> bool {
