@@ -61,9 +61,22 @@ impl Trace {
         numbers.iter().for_each(|number| state.mix(*number));
     }
 
+    pub fn is_verbose(&self) -> bool {
+        self.verbose
+    }
+
+    /// Prints a line that is no event: the hash is the same with and without it.
+    pub fn print(&self, line: &str) {
+        eprintln!("{}", self.with_time(line));
+    }
+
+    fn with_time(&self, line: &str) -> String {
+        let now = self.millis();
+        format!("{:>7}.{:03} {line}", now / 1000, now % 1000)
+    }
+
     pub fn say(&self, line: impl Into<String>) {
-        let (now, line) = (self.millis(), line.into());
-        let line = format!("{:>7}.{:03} {line}", now / 1000, now % 1000);
+        let line = self.with_time(&line.into());
         if self.verbose {
             eprintln!("{line}");
         }

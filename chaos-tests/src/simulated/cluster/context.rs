@@ -11,6 +11,7 @@ use pvc_node::primary::fake::FakeSegment;
 use pvc_node::storage::fake::FakeStorage;
 use tokio::time::Instant;
 
+use super::change_log::ChangeLog;
 use super::checks::circumstances::Circumstances;
 use super::checks::host_tasks::HostTaskWatch;
 use super::checks::ledger::Ledger;
@@ -36,6 +37,7 @@ pub struct SimContext {
     pub seed: u64,
     pub begun: Instant,
     pub trace: Trace,
+    pub change_log: ChangeLog,
     pub invariants: Invariants,
     pub net: Net,
     pub directory: Directory,
@@ -69,6 +71,7 @@ impl SimContext {
         SimContext {
             host_power: HostPower::new(guests.clone(), leases.clone(), invariants.clone()),
             seed,
+            change_log: ChangeLog::default(),
             begun: Instant::now(),
             net: Net::new(seed, trace.clone()).by_connections(CONNECTIONS_END),
             directory: Directory::default(),

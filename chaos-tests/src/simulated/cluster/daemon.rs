@@ -366,6 +366,7 @@ async fn keep_ledger(sim: SimContext, coordinator: Coordinator) {
     worlds.mark_changed();
     while worlds.changed().await.is_ok() {
         let world = worlds.borrow_and_update();
+        sim.change_log.follow(&sim.trace, &world);
         sim.ledger.follow(&world);
         sim.host_tasks.follow(&sim, &world);
         sim.circumstances.follow(&world);

@@ -2,6 +2,7 @@
 //! and the checks run at each tick.
 
 pub mod asking;
+mod change_log;
 pub mod checks;
 mod chores;
 pub mod clients;
