@@ -9,6 +9,8 @@ use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
+use crate::node::Node;
+
 /// The port of IPMI over LAN (RMCP).
 pub const PORT_DEFAULT: u16 = 623;
 /// IPMI's limits for the name of a user and for a password.
@@ -77,6 +79,11 @@ impl PowerChange {
     /// Whether the task cuts the power at this stage.
     pub fn cuts_power(&self, stage: u32) -> bool {
         self.order != PowerOrder::On && stage == 0
+    }
+
+    /// Whether the node's host has booted since the request.
+    pub fn has_booted_again(&self, node: &Node) -> bool {
+        self.boot_id != node.status.facts.boot_id
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! What must never happen here: one request cuts the power of two boots of a host, or cuts it long after the user has asked.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,7 +138,7 @@ pub fn may_order_power(world: &World, task: &Name, stage: u32, now: Timestamp) -
         return Ok(());
     }
     let node = world.node(name)?;
-    if has_booted_again(change, node) {
+    if change.has_booted_again(node) {
         return withdrawn("its host has booted since the request");
     }
     if task.started.is_older_than(EXPIRY_SECONDS, now) {
@@ -145,10 +146,6 @@ pub fn may_order_power(world: &World, task: &Name, stage: u32, now: Timestamp) -
     }
     refuse_power_off(world, name, change.force, now)?;
     refuse_cycle_without_quorum(world, node, change.order, now)
-}
-
-fn has_booted_again(change: &PowerChange, node: &Node) -> bool {
-    change.boot_id != node.status.facts.boot_id
 }
 
 pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, change: &PowerChange) {
@@ -159,7 +156,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, change: &Pow
             TaskState::Cancelled,
             "an order that the BMC has received may still take effect",
         );
-    } else if change.cuts_power(task.stage) && has_booted_again(change, node) {
+    } else if change.cuts_power(task.stage) && change.has_booted_again(node) {
         let state =
             if change.order == PowerOrder::Cycle { TaskState::Succeeded } else { TaskState::Cancelled };
         draft.end_task(name, state, "its host has booted since the request, and stays on");
@@ -253,7 +250,7 @@ pub(super) fn just_cut_by<'w>(world: &'w World, task: &Task, now: Timestamp) -> 
     let Subject::Node { name, .. } = &task.subject else { return None };
     let node: &Node = world.nodes.get(name)?;
     let is_recent = task.ended.is_none_or(|ended| !ended.is_older_than(NOTICED_SECONDS, now));
-    (is_recent && task.state != TaskState::Failed && !has_booted_again(change, node)).then_some(node)
+    (is_recent && task.state != TaskState::Failed && !change.has_booted_again(node)).then_some(node)
 }
 
 /// The world when those nodes are missed.
@@ -306,7 +303,10 @@ fn refuse_power_off(world: &World, name: &Name, force: bool, now: Timestamp) -> 
 
 fn refuse_vms(world: &World, name: &Name) -> Result<(), Rejection> {
     let vms = world.vms_concerning(name).filter(|vm| may_run_on(world, vm, name));
-    let held: Vec<&str> = vms.map(|vm| vm.meta.name.as_str()).collect();
+    // A VM that moves by a shutdown is placed on its target only when it is off.
+    let arrivals = world.running_moves().filter(|task| task.kind.target() == Some(name));
+    let arriving = arrivals.filter_map(|task| world.vm_by_uid(task.subject.uid()));
+    let held: BTreeSet<&str> = vms.chain(arriving).map(|vm| vm.meta.name.as_str()).collect();
     if held.is_empty() {
         return Ok(());
     }

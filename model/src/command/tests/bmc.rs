@@ -12,6 +12,7 @@ use crate::rejection::Rejection;
 use crate::task::TaskState;
 use crate::testing::{Cluster, name};
 use crate::time::Timestamp;
+use crate::vm::MigrationMethod;
 
 const HV1: &str = "00000000-0000-4000-8000-000000000001";
 const HV2: &str = "00000000-0000-4000-8000-000000000002";
@@ -133,6 +134,16 @@ fn power_is_not_taken_from_under_a_vm() {
     assert_eq!(cluster.rule(off("hv1", false)), "quorum-kept");
     cluster.ok(off("hv1", true));
     assert_eq!(cluster.rule(off("hv9", true)), "must-exist");
+}
+
+#[test]
+fn power_is_not_taken_from_a_node_for_which_a_vm_shuts_down() {
+    let mut cluster = cluster();
+    cluster.running("web1", "hv2");
+    let method = Some(MigrationMethod::Shutdown);
+    cluster.ok(Command::MigrateVm { name: name("web1"), node: Some(name("hv3")), method });
+    let cycle = Command::OrderPower { node: name("hv3"), order: PowerOrder::Cycle, force: false };
+    assert_eq!(cluster.rule(cycle), "node-must-be-empty");
 }
 
 fn three_coordinators_with_a_vm() -> Cluster {
