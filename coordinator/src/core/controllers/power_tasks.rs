@@ -130,13 +130,12 @@ impl Stage {
             wait_until(REPORT_TIMEOUT, || self.is_done_by_fence()).await;
         }
         let was_heard = !self.is_silent();
-        let boot_id = self.boot_id();
         let (access, switched) =
             self.switch(if cuts_power { PowerState::Off } else { PowerState::On }).await?;
         let mut is_the_nodes = access.is_verified(&self.leader.world());
         if cuts_power && was_heard && !is_the_nodes {
             // Somebody may have powered it on again before its silence shows.
-            let was_off = || self.is_silent() || self.boot_id() != boot_id;
+            let was_off = || self.is_silent() || self.has_booted_again();
             is_the_nodes = wait_until(self.leader.grace() * 2, was_off).await;
             if !is_the_nodes {
                 self.remark = STILL_ANSWERED;
@@ -259,8 +258,8 @@ impl Stage {
         may_order_power(world, &self.task, self.index, now)
     }
 
-    fn boot_id(&self) -> Option<String> {
-        self.leader.world().nodes.get(&self.node).map(|node| node.status.facts.boot_id.clone())
+    fn has_booted_again(&self) -> bool {
+        self.leader.world().nodes.get(&self.node).is_none_or(|node| self.change.has_booted_again(node))
     }
 
     fn is_silent(&self) -> bool {
