@@ -50,8 +50,9 @@ impl Tries {
             return None;
         }
         let doubled = RETRY_SECONDS_FIRST.saturating_mul(1 << (self.failed - 1).min(10));
-        let has_rested =
-            Timestamp(self.last).is_older_than(doubled.min(RETRY_SECONDS_MAX), Timestamp(now_ms));
+        let is_by_another_clock = self.last > now_ms;
+        let has_rested = is_by_another_clock
+            || Timestamp(self.last).is_older_than(doubled.min(RETRY_SECONDS_MAX), Timestamp(now_ms));
         (!has_rested).then(|| format!("{} to move it failed: {}", counted(self.failed, "attempt"), self.why))
     }
 }

@@ -229,6 +229,19 @@ fn a_failed_move_is_tried_again_but_not_at_once() {
 }
 
 #[test]
+fn a_failed_move_does_not_wait_for_the_clock_of_an_earlier_leader() {
+    let mut c = Cluster::of(&["hv1", "hv2"]);
+    c.now += 200_000;
+    c.running("a", "hv1");
+    c.ok(flush("hv1"));
+    let task = node_task(&c);
+    fail(&mut c, "a");
+    c.now -= 200_000;
+    advance(&mut c, &task);
+    assert_eq!(moving(&c), ["a"]);
+}
+
+#[test]
 fn after_a_failed_move_another_target_is_tried() {
     let mut c = Cluster::of(&["hv1", "hv2", "hv3"]);
     c.running("a", "hv1");
