@@ -128,6 +128,14 @@ impl World {
         names.filter_map(|name| self.volumes.get(name)).filter(|volume| volume.spec.node.is_some())
     }
 
+    /// The node of a local volume, and that of the copy with which it moves to a local pool.
+    pub(crate) fn nodes_of_data<'w>(&'w self, volume: &'w Volume) -> impl Iterator<Item = &'w Name> {
+        let task = volume.status.task.as_ref().and_then(|task| self.tasks.get(task));
+        let moves = task.into_iter().filter(|task| matches!(task.kind, TaskKind::VolumeMove { .. }));
+        let copies = moves.flat_map(|task| self.volumes_of_task(&task.meta.name));
+        volume.spec.node.iter().chain(copies.filter_map(|copy| copy.spec.node.as_ref()))
+    }
+
     /// The migration that has lost the guest, until a user starts the VM, or removes or attaches the copies of its disks.
     pub(crate) fn lost_migration(&self, vm: &Vm) -> Option<&Arc<Task>> {
         if vm.desired != Power::Off {

@@ -68,11 +68,8 @@ pub(in crate::command) fn request(
     let mut disks = user.iter().flat_map(|user| &user.spec.disks).filter(|disk| disk.volume == *name);
     disks.try_for_each(|disk| check_cache(world, disk, pool))?;
     let node = user.filter(|_| world.is_local_pool(pool)).and_then(|user| {
-        // The copy of another disk that is moving decides too.
-        let tasks = world.volumes_of(user).filter_map(|disk| disk.status.task.as_ref());
-        let copies = tasks.flat_map(|task| world.volumes_of_task(task));
-        let beside = world.volumes_of(user).chain(copies).find_map(|volume| volume.spec.node.clone());
-        beside.or_else(|| Some(user.placement.as_ref()?.node.clone()))
+        let beside = world.volumes_of(user).find_map(|disk| world.nodes_of_data(disk).next());
+        beside.or_else(|| Some(&user.placement.as_ref()?.node)).cloned()
     });
     // LVM rounds sizes up, and QEMU mirrors a disk only to one of the same size.
     let size_bytes = old.spec.size_bytes.max(old.status.size_bytes);

@@ -357,6 +357,28 @@ fn with_replaced_first_disk(base: &VmSpec) -> Cluster {
 }
 
 #[test]
+fn a_disk_that_moves_to_a_local_pool_already_ties_its_vm_to_that_node() {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    c.ok(pool(PoolKind::LocalDirectory, "fast"));
+    c.ok(pool(PoolKind::Directory, "slow"));
+    let root = Disk { pool: Some(name("slow")), ..disk("root", GIB) };
+    c.ok(CreateVm { name: name("a"), spec: VmSpec { disks: vec![root.clone()], ..spec() } });
+    let elsewhere = VolumeSpec { node: Some(name("hv2")), ..VolumeSpec::new(name("fast"), GIB) };
+    c.ok(CreateVolume { name: name("elsewhere"), spec: elsewhere });
+    c.work_volumes();
+    c.ok(MoveVolume { name: name("root"), pool: name("fast"), expected_revision: 0 });
+    let attach = |second: Disk| {
+        let spec = VmSpec { disks: vec![root.clone(), second], ..spec() };
+        let patch = SpecPatch { spec: Some(spec), ..SpecPatch::default() };
+        UpdateVm { name: name("a"), patch: Box::new(patch), expected_revision: 0 }
+    };
+    assert_eq!(c.rule(attach(disk("elsewhere", 0))), "volume-on-node");
+    c.ok(attach(Disk { pool: Some(name("fast")), ..disk("new", GIB) }));
+    c.work_volumes();
+    assert_eq!(c.world.volumes[&name("new")].spec.node, c.world.volumes[&name("root")].spec.node);
+}
+
+#[test]
 fn a_cancelled_move_leaves_the_firmware_state_that_was_in_its_target_before() {
     for base in [VmSpec { tpm: true, ..spec() }, VmSpec { firmware: Firmware::Uefi, ..spec() }] {
         let mut c = with_replaced_first_disk(&base);

@@ -309,7 +309,7 @@ fn refuse_impostor(world: &World, old: &Vm, new: &VmSpec) -> Result<(), Rejectio
 fn node_for(world: &World, vm: &Vm) -> Result<Name, Rejection> {
     let data =
         |disk: &Disk| world.volumes.get(&disk.volume).or_else(|| world.volumes.get(disk.image.as_ref()?));
-    let beside = vm.spec.disks.iter().find_map(|disk| data(disk)?.spec.node.as_ref());
+    let beside = vm.spec.disks.iter().find_map(|disk| world.nodes_of_data(data(disk)?).next());
     if let Some(node) = beside.or(vm.runs_on()) {
         return Ok(node.clone());
     }
@@ -320,15 +320,19 @@ fn node_for(world: &World, vm: &Vm) -> Result<Name, Rejection> {
 fn check_local(world: &World, vm: &Vm) -> Result<(), Rejection> {
     let refuse = |detail: String| Err(Rejection::precondition("volume-on-node", vm.subject(), detail));
     let mut place = vm.runs_on();
-    for (name, node) in
-        world.local_volumes(vm).filter_map(|one| Some((&one.meta.name, one.spec.node.as_ref()?)))
-    {
-        if vm.migration.is_some() || vm.release && vm.task.is_some() {
-            return refuse(format!("volume {name} is local, so the disks can't change while the VM moves"));
-        }
-        let place = *place.get_or_insert(node);
-        if place != node {
-            return refuse(format!("volume {name} is on node {node}, and the VM is on node {place}"));
+    for volume in world.volumes_of(vm) {
+        let name = &volume.meta.name;
+        for node in world.nodes_of_data(volume) {
+            if vm.migration.is_some() || vm.release && vm.task.is_some() {
+                return refuse(format!(
+                    "volume {name} is local, so the disks can't change while the VM moves"
+                ));
+            }
+            let place = *place.get_or_insert(node);
+            if place != node {
+                let is = if volume.spec.node.as_ref() == Some(node) { "is on" } else { "is moving to" };
+                return refuse(format!("volume {name} {is} node {node}, and the VM is on node {place}"));
+            }
         }
     }
     Ok(())
