@@ -21,6 +21,11 @@ pub fn next_leader(store: &Store, world: &World, is_eligible: impl Fn(&Node) -> 
     status.successor(|id| member_node(world, id).is_some_and(|node| is_healthy(node) && is_eligible(node)))
 }
 
+/// The same for a leader that goes in any case. Any voter that answers is better than an election then.
+pub fn any_next_leader(store: &Store, world: &World) -> Option<MemberId> {
+    next_leader(store, world, |_| true).or_else(|| store.status().borrow().successor(|_| true))
+}
+
 /// The node with this member id. The id 0 means that a node has none. Its address counts: Raft keeps the one at which it joined.
 pub fn member_node(world: &World, id: MemberId) -> Option<&Node> {
     world.nodes.values().map(|node| &**node).find(|node| id != 0 && node.status.member_id == id)

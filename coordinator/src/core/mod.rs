@@ -46,7 +46,7 @@ pub use events::{events_of, is_event};
 pub use fingerprint::Fingerprint;
 pub(crate) use hand_over::HandOver;
 pub use heartbeats::{Heartbeat, HeartbeatAck, Heartbeats, Load, Loads, Progress};
-pub use leader::{leader_name, member_name, member_node, next_leader};
+pub use leader::{any_next_leader, leader_name, member_name, member_node, next_leader};
 pub use leader_context::LeaderContext;
 pub use network_delta::NetworkDelta;
 pub use options::CoordinatorOptions;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pvc_model::node::NodeRole;
-use pvc_model::{Command, Name, Node, Rejection};
+use pvc_model::{Command, Name, Node, Rejection, World};
 use raft_store::{Member, MemberId, MemberStatus, MembersError, Role, Status as StoreStatus, Store};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::caller::Caller;
 use super::shared::{Shared, refuse};
-use crate::core::member_name;
+use crate::core::{any_next_leader, member_name};
 use crate::status;
 
 /// How long a new leader may take to be known.
@@ -132,13 +132,13 @@ async fn remove(shared: &Shared, caller: &Caller, name: &Name, request_id: &str)
     shared.submit(caller, command, request_id).await.map(drop)
 }
 
-/// Transfers leadership to `to`, or to the voter with the longest log, and waits until that one leads.
+/// Transfers leadership to `to`, or to a healthy voter, and waits until that one leads.
 pub(super) async fn hand_over(shared: &Shared, to: Option<&Name>) -> Result<(), Status> {
     let world = leaders_world(shared)?;
     let to = to.map(|name| world.node(name).map_err(refuse)).transpose()?;
     let store = shared.core.store();
     let own = store.options().me.id;
-    let target = successor(store, to).await?;
+    let target = successor(store, &world, to).await?;
     if target == own {
         return Ok(());
     }
@@ -167,13 +167,13 @@ pub(super) async fn hand_over(shared: &Shared, to: Option<&Name>) -> Result<(), 
 
 /// The member to transfer leadership to. A new leader may not have heard from all members yet, so this waits
 /// a moment for them.
-async fn successor(store: &Store, to: Option<&Arc<Node>>) -> Result<MemberId, Status> {
+async fn successor(store: &Store, world: &World, to: Option<&Arc<Node>>) -> Result<MemberId, Status> {
     let until = Instant::now() + MemberStatus::SILENT_MAX;
     loop {
         let status = store.status().borrow().clone();
         let chosen = match to {
             Some(node) => id_of(node, &status),
-            None => furthest(&status),
+            None => furthest(store, world),
         };
         let mut others = status.members.iter().filter(|m| m.voter && m.member.id != status.id);
         if chosen.is_ok() || Instant::now() >= until || others.all(|m| m.silent_for.is_some()) {
@@ -202,15 +202,15 @@ fn id_of(node: &Node, status: &StoreStatus) -> Result<MemberId, Status> {
     }
 }
 
-fn furthest(status: &StoreStatus) -> Result<MemberId, Status> {
-    status.successor(|_| true).ok_or_else(|| {
+fn furthest(store: &Store, world: &World) -> Result<MemberId, Status> {
+    any_next_leader(store, world).ok_or_else(|| {
         let detail = "no other voter answers, so nobody can take over";
         refuse(Rejection::precondition("leader-answers", "cluster", detail).help("see `pvc cluster status`"))
     })
 }
 
 /// The world on the leader. Fails on other coordinators, because only the leader knows who votes.
-fn leaders_world(shared: &Shared) -> Result<pvc_model::World, Status> {
+fn leaders_world(shared: &Shared) -> Result<World, Status> {
     match shared.core.leading() {
         Some(_) => Ok(shared.core.world()),
         None => Err(status::not_leader(shared.leader().as_ref())),

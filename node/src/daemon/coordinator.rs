@@ -23,7 +23,7 @@ use pvc_client::{Coordinators, KeepAlive};
 use pvc_coordinator::audit::AuditLog;
 use pvc_coordinator::auth_layer::AuthLayer;
 use pvc_coordinator::bmc_relay::PeerBmcRelay;
-use pvc_coordinator::core::{Coordinator, CoordinatorOptions, SystemEnvironment};
+use pvc_coordinator::core::{Coordinator, CoordinatorOptions, SystemEnvironment, any_next_leader};
 use pvc_coordinator::host_packages::DaemonPackages;
 use pvc_coordinator::peers::Peers;
 use pvc_coordinator::raft_proof::Proof;
@@ -249,7 +249,7 @@ impl CoordinatorPart {
     /// Transfers leadership to another voter before this one stops, so that no election is needed.
     pub async fn hand_over(&self) {
         let store = self.core().store();
-        let next = store.status().borrow().successor(|_| true);
+        let next = any_next_leader(store, &self.core().world());
         let (Some(next), true) = (next, self.core().leading().is_some()) else { return };
         let mut leading = self.core().leadership();
         if let Err(error) = store.transfer_leadership(next).await {

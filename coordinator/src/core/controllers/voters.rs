@@ -15,6 +15,7 @@ use raft_store::{MemberStatus, Status};
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
+use super::super::leader::any_next_leader;
 use super::{ACTOR, Controller, Outcome, cluster_fault, outcome_of};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -75,7 +76,7 @@ impl Voters {
             !member.voter && node_of(member).is_some_and(wanted)
         });
         let changed = match to_come {
-            _ if going == status.id => match status.successor(|_| true) {
+            _ if going == status.id => match any_next_leader(store, world) {
                 Some(other) => store.transfer_leadership(other).await,
                 None => return Some(Outcome::Settled),
             },
