@@ -28,8 +28,13 @@ const GUESTS: usize = 2;
 const REQUESTS_PER_ROUND: usize = 5;
 /// A guest ends within this time after its power button, perhaps in the next round.
 const GUEST_SHUTDOWN_SECONDS: u64 = 3;
-const GUEST_HAS_ENDED: [&str; 4] =
-    ["lost during the migration", "its guest has stopped", "its guest ended before", "ended on its own"];
+const GUEST_HAS_ENDED: [&str; 5] = [
+    "lost during the migration",
+    "lost while its disks were copied",
+    "its guest has stopped",
+    "its guest ended before",
+    "ended on its own",
+];
 /// Two such VMs on one host are worth a balance.
 pub const MEMORY_MIB: u64 = 2048;
 
@@ -165,8 +170,7 @@ impl Round<'_> {
             || has_shut_host_down && task.kind.power().is_some() && says("the leader has changed")
             || has_cancelled_shutdown
                 && GUEST_HAS_ENDED.into_iter().any(says)
-            // Nor does a change of power wait for such a VM, or for a node's turn.
-            || task.kind.target().is_some_and(|to| says(&format!("node {to} is fenced")) && was_cut(to))
+            // A change of power does not wait for a node's turn.
             || takes_turns
                 && says("it is not reachable")
                 && self.world.nodes.keys().any(|node| says(&format!("node {node}:")) && was_cut(node))

@@ -331,10 +331,10 @@ impl Fixture {
                     .into_iter()
                     .for_each(|ailment| self.violated(Invariant::OutlivesAHost, ailment));
             }
-            self.do_a_chore(&world);
-            let help = node.and_then(|node| chores::without_host(&world, node));
-            if let Some(help) = help.filter(|_| self.clients.waiting() == 0) {
-                self.clients.send(help);
+            // A chore may be refused until the host is confirmed to be off.
+            match node.and_then(|node| chores::without_host(&world, node)) {
+                Some(help) if self.clients.waiting() == 0 => self.clients.send(help),
+                _ => self.do_a_chore(&world),
             }
         }
     }
