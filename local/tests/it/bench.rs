@@ -1,7 +1,9 @@
 //! Runs a local cluster for a test. It runs commands as a user would, and removes the cluster in any case.
 
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
@@ -25,6 +27,8 @@ pub struct Bench {
     state: TempDir,
     /// Home folder of the user who runs the commands.
     home: TempDir,
+    /// Removes the hosts when its stdin is closed, so also if the test is killed.
+    janitor: Child,
 }
 
 impl Bench {
@@ -84,12 +88,10 @@ impl Bench {
 
     /// Uses the given name for the cluster.
     pub fn named(name: String) -> Self {
-        Self {
-            name,
-            limit: COMMAND_LIMIT,
-            state: tempfile::tempdir().unwrap(),
-            home: tempfile::tempdir().unwrap(),
-        }
+        let state = tempfile::tempdir().unwrap();
+        let home = tempfile::tempdir().unwrap();
+        let janitor = start_janitor(&name, state.path(), home.path());
+        Self { name, limit: COMMAND_LIMIT, state, home, janitor }
     }
 
     /// Checks that the daemon exists next to this program. It does if the whole workspace was built.
@@ -214,9 +216,24 @@ impl Drop for Bench {
             let lines: Vec<&str> = log.lines().collect();
             println!("--- {host}\n{}", lines[lines.len().saturating_sub(LOG_LINES)..].join("\n"));
         }
-        // Remove the hosts after a failed test. A successful test has already removed them.
-        let _ = self.command(&["down"]).run_blocking(COMMAND_LIMIT);
+        // This closes its stdin. A successful test has already removed its hosts.
+        let _ = self.janitor.wait();
     }
+}
+
+#[expect(clippy::disallowed_methods, reason = "it must outlive the test")]
+fn start_janitor(name: &str, state: &Path, home: &Path) -> Child {
+    let script = r#"read -r _; timeout "$1" "$2" --name "$3" --state "$4" down && rm -rf --one-file-system "$4" "$HOME""#;
+    Command::new("sh")
+        .args(["-c", script, "janitor", &COMMAND_LIMIT.as_secs().to_string(), PROGRAM, name])
+        .arg(state)
+        .env("HOME", home)
+        .process_group(0)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap()
 }
 
 /// The test guest. It is built only once for all test runs.
