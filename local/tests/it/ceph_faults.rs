@@ -9,15 +9,15 @@ use crate::bench::{Bench, eventually, nothing_is_left};
 use crate::writer::{HOSTS, SOON, Writer};
 
 #[tokio::test]
-#[ignore = "it needs the whole machine for twenty minutes"]
+#[ignore = "it needs the whole machine for more than half an hour"]
 async fn guests_lose_no_write_whatever_fails() {
     let bench = &Bench::new();
     bench.local(&["up", "--ceph"]).await;
     let count = std::env::var("PVC_WRITERS").map_or(16, |count| count.parse().unwrap());
-    let mut writers = Vec::new();
-    for number in 0..count {
-        writers.push(Writer::start(bench, &format!("w{number}"), "pool=vms").await);
-    }
+    // Without KVM, a guest that boots beside many writers takes minutes.
+    let start = async |number| Writer::start(bench, &format!("w{number}"), "pool=vms").await;
+    bench.share_guest().await;
+    let writers = futures::future::join_all((0..count).map(start)).await;
     let healed = async |what: &str| {
         eventually("a healthy Ceph", SOON, async || {
             let status = bench.try_pvc(&["storage", "status"]).await.ok()?;
