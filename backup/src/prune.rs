@@ -12,7 +12,7 @@ use pvc_proto::internal::v1::job_output::Output;
 use pvc_proto::internal::v1::{JobMark, JobResult};
 use rustic_core::Id;
 
-use crate::index::{Blob, Index, PackRow};
+use crate::index::{Blob, Index, Location, PackRow};
 use crate::lock::Lock;
 use crate::packer::{Packer, Sealed};
 use crate::repository::{REQUESTS_AT_ONCE, Repository};
@@ -167,18 +167,20 @@ fn round(repository: &Repository, lock: &Lock, channel: &mut Channel<'_>) -> Res
 struct Needed {
     blob: Blob,
     pack: Id,
-    /// A copy in a pack that stays was chosen.
-    has_copy: bool,
+    /// It must be written again. Of several copies of a blob, that is true of at most one.
+    is_moved: bool,
 }
 
 fn needed<'a>(index: &'a Index, walk: &'a Walk<'_>, plan: &'a Plan) -> impl Iterator<Item = Result<Needed>> {
     let judge = |pack: Id, blob: Blob| {
-        let mut is_needed = false;
-        let staying = index.search(blob.kind, blob.id, |copy| {
-            is_needed |= walk.has_chosen(&copy);
-            Ok((walk.has_chosen(&copy) && !plan.doomed.contains(&copy.pack.id)).then_some(()))
+        let mut chosen: Vec<Location> = Vec::new();
+        index.search::<()>(blob.kind, blob.id, |copy| {
+            chosen.extend(walk.has_chosen(&copy).then_some(copy));
+            Ok(None)
         })?;
-        Ok(is_needed.then_some(Needed { blob, pack, has_copy: staying.is_some() }))
+        // A walk may choose a blob more than once.
+        let best = chosen.iter().min_by_key(|copy| (plan.doomed.contains(&copy.pack.id), copy.number));
+        Ok(best.map(|best| Needed { blob, pack, is_moved: best.pack.id == pack && best.blob == blob }))
     };
     index.contents(plan.doomed.clone()).flat_map(move |pack| match pack {
         Ok(pack) => pack.blobs.iter().filter_map(|blob| judge(pack.id, *blob).transpose()).collect(),
@@ -251,8 +253,8 @@ fn move_out(
     let repository = &index.repository;
     let mut packer = Packer::for_maintenance(repository);
     let mut progress = Progress { channel, verb: "rewriting", done: 0, total: plan.moved_bytes };
-    let blobs =
-        needed(index, walk, plan).filter(|needed| !needed.as_ref().is_ok_and(|needed| needed.has_copy));
+    let blobs = needed(index, walk, plan)
+        .filter(|needed| matches!(needed, Ok(Needed { is_moved: true, .. }) | Err(_)));
     let suspects = read_all(index, blobs, |blob, plain| {
         packer.add(Sealed::new(repository, blob.kind, blob.id, plain))?;
         progress.add(blob)

@@ -87,6 +87,27 @@ fn full_disk(chunks: u64) -> Disk {
 }
 
 #[test]
+fn a_prune_keeps_one_copy_of_a_chunk_that_was_stored_twice() {
+    let mut vault = Vault::new();
+    let mut disk = full_disk(4);
+    vault.store(&disk, "1");
+    // Backups that run at the same time do not see each other's index either.
+    let index = vault.files("index").remove(0);
+    let content = fs::read(&index).unwrap();
+    remove(&index);
+    vault.store(&disk, "1");
+    fs::write(&index, content).unwrap();
+    assert!(vault.stored_bytes() > 8 * MIB);
+
+    disk.pieces.retain(|offset, _| *offset < 2 * MIB);
+    let id = vault.store(&disk, "1");
+    let pruned = vault.prune().unwrap();
+    assert!(pruned.stored_bytes < 3 * MIB, "{}", pruned.summary);
+    vault.has(&id, &disk);
+    vault.restic("check --read-data");
+}
+
+#[test]
 fn a_new_backup_relies_on_no_damaged_tree() {
     let mut vault = Vault::new();
     let disk = full_disk(1);
