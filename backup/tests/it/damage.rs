@@ -11,7 +11,7 @@ use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_output::Output;
 use pvc_proto::internal::v1::{FetchJob, JobMark, VerifyJob};
 
-use crate::vault::{Disk, MIB, Vault, files_in, flip_a_bit, make_unreadable};
+use crate::vault::{Disk, MIB, Vault, copy_tree, files_in, flip_a_bit, make_unreadable};
 
 fn truncate(file: &Path) {
     fs::File::options().write(true).open(file).unwrap().set_len(MIB + MIB / 2).unwrap();
@@ -64,19 +64,31 @@ fn a_damaged_or_lost_index_is_rebuilt_and_no_prune_deletes_its_data() {
 
 #[test]
 fn a_prune_that_is_killed_loses_nothing() {
-    let (mut vault, mut kills) = (Vault::new(), 0);
-    let places: Vec<_> = (0..12).map(|chunk| (chunk * MIB, MIB)).collect();
-    let mut disk = Disk::new(1, 12 * MIB, &places);
+    /// It writes a pack and its index file, and deletes an index file and two packs.
+    const CHANGES: u32 = 5;
+    let mut vault = Vault::new();
+    let mut disk = full_disk(12);
     vault.store(&disk, "1");
     disk.pieces.retain(|offset, _| offset % (2 * MIB) == 0);
     let id = vault.store(&disk, "1");
-    while kills < 8 && vault.kill(Work::Prune(JobMark {})) {
-        kills += 1;
-        assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces);
+    let unpruned = vault.path().with_file_name("unpruned");
+    copy_tree(&vault.path(), &unpruned);
+
+    // Each change is interrupted once. At last, each prune meets what the killed ones before it have left.
+    let singles = (1..=CHANGES).map(|change| vec![change]);
+    for kills in singles.chain([vec![2, 2, 2, 1, 3, 1, 2, 1]]) {
+        copy_tree(&unpruned, &vault.path());
+        for change in &kills {
+            assert!(
+                vault.kill_before(*change, Work::Prune(JobMark {})),
+                "{kills:?}: not killed before {change}"
+            );
+            assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces, "{kills:?}");
+        }
+        let last = vault.prune().unwrap();
+        assert!(last.stored_bytes < 7 * MIB, "{kills:?}: {}", last.summary);
+        assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces, "{kills:?}");
     }
-    assert!(kills > 0, "the prune has ended before it was killed");
-    let last = vault.prune().unwrap();
-    assert!(last.stored_bytes < 7 * MIB, "after {kills} kills: {}", last.summary);
     vault.has(&id, &disk);
     vault.restic("check --read-data");
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -28,6 +29,7 @@ pub const CLUSTER: &str = "cluster1";
 pub const PLAN: &str = "nightly";
 pub const DAY: i64 = 86_400;
 const KEY: &str = "correct horse";
+const SIGKILL: i32 = 9;
 /// The access key and the secret key.
 pub const S3_KEYS: (&str, &str) = ("test", "testtest");
 
@@ -176,14 +178,32 @@ impl Vault {
         socket
     }
 
-    /// Kills the job as soon as it has written or deleted something. False: it has ended before.
-    pub fn kill(&self, work: Work) -> bool {
+    /// Kills the job as soon as it has written or deleted something, unless it has ended by then.
+    pub fn kill(&self, work: Work) {
         let names = || ["index", "data"].map(|folder| files_in(&self.path().join(folder)));
         let before = names();
         let mut process = self.spawn(&[], work, Stdio::null());
         while names() == before && process.try_wait().unwrap().is_none() {}
         process.kill().unwrap();
-        !process.wait().unwrap().success()
+        process.wait().unwrap();
+    }
+
+    /// Kills the job just before this change to the packs and index files, counted from 1. False: it makes fewer changes.
+    pub fn kill_before(&self, change: u32, work: Work) -> bool {
+        let library = self.folder.path().join("kill.so");
+        if !library.exists() {
+            let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/kill.c");
+            let build = Cmd::new("cc").args(["-shared", "-fPIC", "-Wall", source, "-o"]).arg(&library);
+            build.run_blocking(Duration::from_secs(300)).unwrap();
+        }
+        let preload = format!("LD_PRELOAD={}", library.display());
+        let limit = format!("KILL_BEFORE={change}");
+        let mut process = self.spawn(&["env", preload.as_str(), limit.as_str()], work, Stdio::null());
+        // `wait` would close it.
+        let _input = process.stdin.take();
+        let status = process.wait().unwrap();
+        assert!(status.success() || status.signal() == Some(SIGKILL), "{status}");
+        !status.success()
     }
 
     /// A backup of the disk, a day after the last one. `ending` follows the data.
