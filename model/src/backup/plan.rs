@@ -134,15 +134,25 @@ impl BackupPlan {
         })
     }
 
-    /// Whether the last backup of the series should be tested. A backup is tested once. After a failure, the next one is.
-    pub fn is_test_due(&self, series: &Series, last: Option<&RestoreTest>, now: Timestamp) -> bool {
+    /// Whether the last backup of the series should be tested. A backup is tested once. After a failure, a newer one is.
+    /// `all`: the VM's series, of all plans.
+    pub fn is_test_due(
+        &self,
+        series: &Series,
+        all: &[Series],
+        last: Option<&RestoreTest>,
+        now: Timestamp,
+    ) -> bool {
         let Some(good) = series.good.as_ref().filter(|_| self.spec.test_days > 0 && !self.spec.paused) else {
             return false;
         };
         let interval = u64::from(self.spec.test_days) * u64::from(DAY_SECONDS);
         last.is_none_or(|last| {
+            let tested =
+                all.iter().filter_map(|other| other.good.as_ref()).find(|other| other.id == last.backup);
+            let is_newer = tested.is_none_or(|tested| unless_future(tested.time, now) < good.time);
             last.backup != good.id
-                && (last.verdict == Verdict::Failed || last.time.is_older_than(interval, now))
+                && (last.verdict == Verdict::Failed && is_newer || last.time.is_older_than(interval, now))
         })
     }
 

@@ -132,9 +132,10 @@ fn due<'w>(shared: &Shared, world: &'w World) -> Option<(&'w BackupPlan, &'w Vm,
         world.vms.values().filter(|vm| plan.covers(world, vm)).map(move |vm| (&**plan, &**vm))
     });
     let due = covered.filter_map(|(plan, vm)| {
+        let all = world.backup_series(vm.uid());
         let series = world
             .series_of_plan(vm.uid(), plan)
-            .filter(|it| plan.is_test_due(it, world.restore_test(vm.uid()), now))?;
+            .filter(|series| plan.is_test_due(series, all, world.restore_test(vm.uid()), now))?;
         Some((plan, vm, series.good.as_ref()?.id.as_str()))
     });
     due.min_by_key(|(_, vm, _)| world.restore_test(vm.uid()).map(|last| last.time))

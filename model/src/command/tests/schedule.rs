@@ -7,8 +7,8 @@ use super::pairs::hosts;
 use super::saved_vms::{MIB, begin, settle};
 use crate::backup::schedule::{covered, due_backups, due_copy, due_maintenance, hindrance};
 use crate::backup::{
-    DAY_SECONDS, Inventory, Maintenance, MissingBackup, PlanCopy, PlanSpec, RepositorySpec, Slots,
-    TestCriteria, Work,
+    BackupPlan, DAY_SECONDS, GoodBackup, Inventory, Maintenance, MissingBackup, PlanCopy, PlanSpec,
+    RepositorySpec, RestoreTest, Series, Slots, TestCriteria, Verdict, Work,
 };
 use crate::bmc::Sealed;
 use crate::command::Command::{BuildImage, CreateVm, StopVm};
@@ -428,4 +428,36 @@ fn each_run_of_a_plan_has_three_attempts() {
         assert!(!is_due(&c, slot));
         c.now += DAY;
     }
+}
+
+#[test]
+fn two_plans_do_not_repeat_each_others_failed_tests() {
+    let cluster = with_plan();
+    let mut plan = BackupPlan::clone(&cluster.world.backup_plans[&name("nightly")]);
+    plan.spec.test_days = 7;
+    let series = |id: &str, time: u64| Series {
+        repository: name("vault"),
+        plan: Some(name(id)),
+        good: Some(GoodBackup { id: id.to_owned(), time: Timestamp(time) }),
+        attempted: Timestamp(time),
+        attempts: 0,
+        task: name("last"),
+        missed_changes: false,
+        read_failures: 0,
+    };
+    let all = [series("older", HOUR), series("newer", 2 * HOUR)];
+    let due_after_failure = |backup: &str| {
+        let failed = RestoreTest {
+            repository: name("vault"),
+            backup: backup.to_owned(),
+            time: Timestamp(3 * HOUR),
+            verdict: Verdict::Failed,
+            message: String::new(),
+            screenshot_node: None,
+        };
+        all.each_ref().map(|series| plan.is_test_due(series, &all, Some(&failed), Timestamp(4 * HOUR)))
+    };
+    assert_eq!(due_after_failure("expired"), [true, true]);
+    assert_eq!(due_after_failure("older"), [false, true]);
+    assert_eq!(due_after_failure("newer"), [false, false]);
 }
