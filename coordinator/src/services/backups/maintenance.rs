@@ -103,7 +103,7 @@ impl Run<'_> {
             || !found.denied_files.is_empty()
             || !found.damaged_backups.is_empty()
         {
-            return Ok(findings(found));
+            return Ok(findings(self.with_new_damage(found)));
         }
         let JobResult { stored_bytes, unused_bytes, summary, .. } = found;
         Ok(BackupOutcome::Pruned { stored_bytes, unused_bytes, summary })
