@@ -98,14 +98,14 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
             "warning: that is the BMC of the old node. If this is another server, name its own with --bmc\n",
         );
     }
-    if let Some(why) = site.lan.as_ref().and_then(|lan| lan.obstacle(&host.survey)) {
+    if let Some(why) = site.lan_to_bridge(true).and_then(|lan| lan.obstacle(&host.survey)) {
         let _ = writeln!(
             text,
             "warning: {name} gets no bridge like the others, and so no VMs of their LAN: {why}"
         );
         site.lan = None;
     }
-    if let Some(lan) = &site.lan {
+    if let Some(lan) = site.lan_to_bridge(true) {
         let _ = writeln!(text, "Like the others, it gets a bridge for the VMs in {}.", lan.subnet);
     }
     let members = status.members.iter().filter_map(|member| member.address.parse::<SocketAddr>().ok());
@@ -146,9 +146,8 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
         pvc.join(host, answers, replaces).await?;
         kept.forget()?;
         let layout = wait_for_layout(&pvc, name).await;
-        match &site.lan {
-            // The layout of a replaced node may name a NIC that this host does not have.
-            Some(lan) => lan.bridge(&pvc, host).await?,
+        match site.lan_to_bridge(layout.is_err()) {
+            Some(lan) => lan.bridge(&pvc, host, site.own_mtu()).await?,
             None => layout?,
         }
         pvc.add_osds(cx, &hosts, &disks, &wiped).await?;

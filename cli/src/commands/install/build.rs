@@ -140,7 +140,7 @@ async fn set_host_networks(
     if let Some(lan) = &plan.lan {
         for host in hosts {
             progress(cx, format!("giving {} a bridge for the VMs", host.name()));
-            lan.bridge(pvc, host).await?;
+            lan.bridge(pvc, host, None).await?;
         }
     }
     let networks = plan.host_networks;

@@ -26,7 +26,8 @@ impl Lan {
         states.all(|status| !status.missing_bridges.contains(&lan.network)).then_some(lan)
     }
 
-    fn of_layout(layout: &Layout) -> Option<Lan> {
+    /// None: the installer makes no such layout.
+    pub fn of_layout(layout: &Layout) -> Option<Lan> {
         let ([link], [network]) = (&layout.links[..], &layout.networks[..]) else { return None };
         let is_plain = link.ports.is_empty() && network.vlan == 0 && network.bridge;
         is_plain.then_some(Lan { network: network.name.clone(), subnet: network.subnet.parse().ok()? })
@@ -55,15 +56,15 @@ impl Lan {
         }
     }
 
-    /// Does nothing on a host that has a bridge there.
-    pub async fn bridge(&self, pvc: &Pvc<'_>, host: &Host) -> Result<(), Failure> {
+    /// Does nothing on a host that has a bridge there. Without `mtu`, the NIC keeps its own.
+    pub async fn bridge(&self, pvc: &Pvc<'_>, host: &Host, mtu: Option<u32>) -> Result<(), Failure> {
         let Some(own) = host.survey.address_in(self.subnet) else { return Ok(()) };
         pvc.await_layouts().await?;
         if host.survey.device_kinds.get(&own.device).is_some_and(|kind| kind == BRIDGE) {
             return Ok(());
         }
         let layout = json!({
-            "links": [{"name": own.device, "mtu": own.mtu}],
+            "links": [{"name": own.device, "mtu": mtu.unwrap_or(own.mtu)}],
             "networks": [{"name": self.network, "link": own.device, "subnet": self.subnet.to_string(), "bridge": true}],
         });
         let apply = ["--quiet", "node", "network", "apply", "-", "--node", host.name()];

@@ -1,7 +1,7 @@
 //! The choices of `pvc cluster create` that a further host follows, as the cluster has stored them.
 
 use pvc_model::ceph_upgrade::release_of;
-use pvc_proto::v1::{ClusterStatus, ListNodesRequest, Node, NodeRole, NodeSpec};
+use pvc_proto::v1::{ClusterStatus, Layout, ListNodesRequest, Node, NodeRole, NodeSpec};
 
 use super::host::Host;
 use super::kept::Answers;
@@ -117,6 +117,22 @@ impl Site {
         }
     }
 
+    fn own_layout(&self) -> Option<&Layout> {
+        self.own.as_ref()?.layout.as_ref()
+    }
+
+    /// A node keeps its layout. Only a plain bridge that has failed is made again: this host's NIC may have another name.
+    pub fn lan_to_bridge(&self, has_layout_failed: bool) -> Option<&Lan> {
+        let is_needed =
+            self.own_layout().is_none_or(|layout| has_layout_failed && Lan::of_layout(layout).is_some());
+        self.lan.as_ref().filter(|_| is_needed)
+    }
+
+    /// Of the node's layout. A new system has the default.
+    pub fn own_mtu(&self) -> Option<u32> {
+        Some(self.own_layout()?.links.first()?.mtu)
+    }
+
     pub fn has_one_coordinator(&self) -> bool {
         self.other_coordinators == 1
     }
@@ -142,6 +158,8 @@ impl Site {
 
 #[cfg(test)]
 mod tests {
+    use pvc_proto::v1::{LayoutLink, LayoutNetwork};
+
     use super::*;
 
     fn site(role: NodeRole, standby: bool, other_coordinators: usize) -> Site {
@@ -156,6 +174,33 @@ mod tests {
         assert_eq!(fifth.part(None, false), Part::Coordinator);
         assert_eq!(fifth.part(Some("hypervisor"), false), Part::Hypervisor);
         assert_eq!(site(NodeRole::Coordinator, true, 3).part(None, false), Part::Standby);
+    }
+
+    #[test]
+    fn a_replaced_node_keeps_its_layout() {
+        let with_ports = |ports: Vec<String>| Layout {
+            links: vec![LayoutLink { ports, mtu: 9000, ..LayoutLink::default() }],
+            networks: vec![LayoutNetwork {
+                subnet: "10.0.0.0/24".to_owned(),
+                bridge: true,
+                ..LayoutNetwork::default()
+            }],
+            ..Layout::default()
+        };
+        let with_layout = |layout: Option<Layout>| Site {
+            lan: Lan::of_layout(&with_ports(Vec::new())),
+            own: Some(NodeSpec { layout, ..NodeSpec::default() }),
+            ..Site::default()
+        };
+        assert!(with_layout(None).lan_to_bridge(false).is_some());
+
+        let plain = with_layout(Some(with_ports(Vec::new())));
+        assert!(plain.lan_to_bridge(false).is_none());
+        assert!(plain.lan_to_bridge(true).is_some(), "its NIC may have another name");
+        assert_eq!(plain.own_mtu(), Some(9000));
+
+        let bond = with_layout(Some(with_ports(vec!["eno1".to_owned(), "eno2".to_owned()])));
+        assert!(bond.lan_to_bridge(false).is_none() && bond.lan_to_bridge(true).is_none());
     }
 
     #[test]
