@@ -51,6 +51,10 @@ pub async fn run(cx: &mut Context<'_>, args: UpgradeArgs) -> Result<(), Failure>
         return cx.reply(&plan, |colour| show::upgrade::plan(&plan, colour), nodes);
     }
     if !is_due(&plan, &args) {
+        // Hosts that could not load their package lists know of no updates.
+        for node in plan.nodes.iter().filter(|node| !node.problem.is_empty()) {
+            cx.io.note(format!("warning: node/{}: {}", node.node, node.problem));
+        }
         let newest = plan.nodes.iter().map(|node| node.available.as_str()).max().unwrap_or_default();
         let sentence =
             format!("nothing to do: all nodes that answer have pvcd {newest}, the newest that apt offers");

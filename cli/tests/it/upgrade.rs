@@ -1,7 +1,9 @@
 //! Tests `pvc cluster upgrade`.
 
 use pvc_proto::v1::task_service_server::TaskServiceServer;
-use pvc_proto::v1::{Fault, ListFaultsRequest, ListFaultsResponse, Meta};
+use pvc_proto::v1::{
+    Fault, ListFaultsRequest, ListFaultsResponse, Meta, PlanUpgradeRequest, UpgradeCandidate, UpgradePlan,
+};
 use tonic::body::Body;
 use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
@@ -14,6 +16,7 @@ use crate::partial::{Answer, Methods, Partial};
 
 const STOPPED: &str = "the upgrade has stopped: apt has failed on hv2";
 const HELP: &str = "pvc cluster upgrade --continue, --rollback or --cancel";
+const STALE: &str = "its package lists may be old: the mirror does not answer";
 
 /// A cluster whose upgrade has stopped. It only lists its faults.
 #[derive(Clone)]
@@ -40,6 +43,46 @@ impl Methods for StoppedUpgrade {
             }
         })
     }
+}
+
+/// A cluster whose host could not load its package lists. It only plans an upgrade.
+#[derive(Clone)]
+struct StaleLists;
+
+impl Methods for StaleLists {
+    const SERVICE: &'static str = "pvc.v1.ClusterService";
+
+    fn call(&mut self, request: http::Request<Body>) -> Answer {
+        let plan = service_fn(|_: Request<PlanUpgradeRequest>| {
+            let node = UpgradeCandidate {
+                node: "hv1".to_owned(),
+                installed: "1".to_owned(),
+                available: "1".to_owned(),
+                problem: STALE.to_owned(),
+                ..UpgradeCandidate::default()
+            };
+            let reply = UpgradePlan { nodes: vec![node], ..UpgradePlan::default() };
+            std::future::ready(Ok::<_, Status>(Response::new(reply)))
+        });
+        Box::pin(async move {
+            match request.uri().path().rsplit('/').next() {
+                Some("PlanUpgrade") => Ok(Grpc::new(ProstCodec::default()).unary(plan, request).await),
+                _ => Ok(Status::unimplemented("not played here").into_http()),
+            }
+        })
+    }
+}
+
+#[tokio::test]
+async fn old_package_lists_are_named_if_nothing_seems_due() {
+    let home = Home::new();
+    let tasks = TaskServiceServer::new(OneTask::default());
+    let server = tonic::transport::Server::builder().add_service(tasks).add_service(Partial(StaleLists));
+    home.connect(&serve_with(&home, server).await).await;
+
+    let ran = home.pvc(&["-y", "cluster", "upgrade", "--all-packages"]).await;
+    assert!(ran.out.contains("nothing to do"), "{ran:?}");
+    assert!(ran.err.contains(&format!("warning: node/hv1: {STALE}")), "{ran:?}");
 }
 
 #[tokio::test]
