@@ -18,7 +18,9 @@ pub const IMAGES: &[&str] = &["mmdebstrap"];
 
 const UPLOADS: &str = "/var/cache/pvc-install";
 const SOURCES: &str = "/etc/apt/sources.list.d/pvc.list";
-const WRITE: &str = r#"mkdir -p "$(dirname "$1")" && cat >"$1" && chmod 644 "$1""#;
+const KEYRINGS: &str = "/etc/apt/keyrings";
+/// apt reads keys as its own user.
+const WRITE: &str = r#"umask 022 && mkdir -p "$(dirname "$1")" && cat >"$1" && chmod 644 "$1""#;
 /// Fresh hosts often run their first automatic update. Nobody can answer dpkg's question about a changed configuration file.
 /// apt-get explains its errors on stdout.
 const APT_GET: [&str; 4] = [
@@ -70,6 +72,11 @@ impl Source {
         if missing.is_empty() {
             return Ok(());
         }
+        if let Source::Repository { url, key } = self
+            && missing.iter().any(|package| package.starts_with("pvc"))
+        {
+            subscribe(ssh, url, key).await?;
+        }
         // An installation may have been interrupted. If another one runs, apt-get waits for it.
         drop(ssh.run(&["dpkg", "--force-confold", "--configure", "--pending"], Input::None).await);
         update(ssh).await?;
@@ -95,18 +102,33 @@ impl Source {
             Source::Directory(directory) if package.starts_with("pvc") => {
                 let there = format!("{UPLOADS}/{package}.deb");
                 upload(ssh, &file_for(ssh, directory, package).await?, &there).await?;
-                return Ok(there);
+                Ok(there)
             }
-            Source::Repository { url, key } if package.starts_with("pvc") => {
-                let is_text = std::fs::read(key).is_ok_and(|bytes| bytes.starts_with(b"-----BEGIN"));
-                let there = format!("/etc/apt/keyrings/pvc.{}", if is_text { "asc" } else { "gpg" });
-                upload(ssh, key, &there).await?;
-                write(ssh, SOURCES, Input::Text(format!("deb [signed-by={there}] {url} ./\n"))).await?;
-            }
-            _ => {}
+            _ => Ok(package.to_owned()),
         }
-        Ok(package.to_owned())
     }
+}
+
+/// Tries the repository first. In the host's sources, a wrong URL or key would make each later `apt-get update` fail.
+async fn subscribe(ssh: &Ssh, url: &str, key: &Path) -> Result<(), Failure> {
+    let trial = format!("{UPLOADS}/trial.list");
+    write_source(ssh, url, key, UPLOADS, &trial).await?;
+    let only_trial = format!("--option=Dir::Etc::SourceList={trial}");
+    let options = [
+        only_trial.as_str(),
+        "--option=Dir::Etc::SourceParts=/dev/null",
+        "--option=APT::Update::Error-Mode=any",
+        "--no-list-cleanup",
+    ];
+    load_lists(ssh, &options).await.map_err(|failure| failure.help("check --packages and --packages-key"))?;
+    write_source(ssh, url, key, KEYRINGS, SOURCES).await
+}
+
+async fn write_source(ssh: &Ssh, url: &str, key: &Path, keyrings: &str, list: &str) -> Result<(), Failure> {
+    let is_text = std::fs::read(key).is_ok_and(|bytes| bytes.starts_with(b"-----BEGIN"));
+    let there = format!("{keyrings}/pvc.{}", if is_text { "asc" } else { "gpg" });
+    upload(ssh, key, &there).await?;
+    write(ssh, list, Input::Text(format!("deb [signed-by={there}] {url} ./\n"))).await
 }
 
 pub fn require_directory(directory: &Path) -> Result<(), Failure> {
@@ -117,27 +139,28 @@ pub fn require_directory(directory: &Path) -> Result<(), Failure> {
     Err(failure.help("`make deb` writes target/packages"))
 }
 
-/// Loads the package lists. apt-get does not wait for their lock.
+/// Loads the package lists.
 pub async fn update(ssh: &Ssh) -> Result<(), Failure> {
+    let Err(failure) = load_lists(ssh, &[]).await else { return Ok(()) };
+    let find = ["grep", "-rlE", "^[^#]*cdrom:", "/etc/apt", "--include=*.list", "--include=*.sources"];
+    let files = ssh.run(&find, Input::None).await.map_err(|_| failure)?;
+    Err(Failure::new(Exit::Refused, ssh.subject(), "apt wants the disc from which Debian was installed")
+        .help(format!("remove the source `cdrom:` from {}", listed(files.lines()))))
+}
+
+/// apt-get does not wait for their lock.
+async fn load_lists(ssh: &Ssh, options: &[&str]) -> Result<(), Failure> {
     let began = Instant::now();
+    let words = [&APT_GET[..], options, &["update"]].concat();
     loop {
-        let Err(failure) = ssh.run(&[&APT_GET[..], &["update"]].concat(), Input::None).await else {
-            return Ok(());
-        };
-        if failure.detail.contains("Could not get lock") && began.elapsed() < LOCK_TIMEOUT {
-            sleep(LOCK_INTERVAL).await;
-            continue;
+        match ssh.run(&words, Input::None).await {
+            Err(failure)
+                if failure.detail.contains("Could not get lock") && began.elapsed() < LOCK_TIMEOUT =>
+            {
+                sleep(LOCK_INTERVAL).await;
+            }
+            outcome => return outcome.map(drop),
         }
-        let find = ["grep", "-rlE", "^[^#]*cdrom:", "/etc/apt", "--include=*.list", "--include=*.sources"];
-        return Err(match ssh.run(&find, Input::None).await {
-            Ok(files) => Failure::new(
-                Exit::Refused,
-                ssh.subject(),
-                "apt wants the disc from which Debian was installed",
-            )
-            .help(format!("remove the source `cdrom:` from {}", listed(files.lines()))),
-            Err(_) => failure,
-        });
     }
 }
 
