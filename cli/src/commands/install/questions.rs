@@ -1,6 +1,7 @@
 //! Completes the settings: by questions on a terminal, and otherwise by defaults. Disks and the floating address are
 //! never chosen without a person.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use clap::ValueEnum as _;
@@ -93,9 +94,13 @@ pub async fn complete(
     Ok(())
 }
 
+/// Those in which each host has another address. On the link to its own BMC, each one may have the same.
 pub fn common_subnets(surveys: &[&Survey]) -> Vec<IpNet> {
     let mut subnets: Vec<IpNet> = surveys[0].addresses.iter().map(|address| address.subnet()).collect();
-    subnets.retain(|subnet| surveys.iter().all(|survey| survey.address_in(*subnet).is_some()));
+    subnets.retain(|subnet| {
+        let addresses = surveys.iter().filter_map(|survey| survey.address_in(*subnet)).map(|own| own.address);
+        BTreeSet::from_iter(addresses).len() == surveys.len()
+    });
     subnets.dedup();
     subnets
 }

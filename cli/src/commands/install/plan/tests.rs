@@ -99,6 +99,16 @@ fn coordinators_may_name_the_floating_device_differently() {
 }
 
 #[test]
+fn a_subnet_in_which_the_hosts_have_one_address_does_not_connect_them() {
+    let mut hosts = hosts();
+    for survey in &mut hosts {
+        survey.addresses[0].address = "10.0.0.2".parse().unwrap();
+    }
+    let common = super::super::questions::common_subnets(&Vec::from_iter(&hosts));
+    assert_eq!(common, ["192.0.2.0/24".parse::<IpNet>().unwrap()]);
+}
+
+#[test]
 fn the_lan_is_the_network_with_the_default_route() {
     let lan = |changes: &str| plan(&format!("vm-network = 'lan'\n{changes}")).unwrap().lan.unwrap();
     let subnet = "192.0.2.0/24".parse().unwrap();
