@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use futures::future::try_join_all;
 use ipnet::Ipv4Net;
-use pvc_client::{Connection, PORT};
+use pvc_client::{Connection, Connections, PORT};
 use pvc_identity::{Credentials, Secret};
 use serde_json::Value;
 
@@ -213,9 +213,7 @@ async fn connect(plan: &Plan, first: &Host, pvc: &Pvc<'_>) -> Result<String, Fai
     if let Some((name, _)) = own.connections.iter().find(|(_, known)| known.cluster_id == cluster_id) {
         return Ok(name.clone());
     }
-    let mut names =
-        std::iter::once(plan.name.clone()).chain((2..).map(|number| format!("{}-{number}", plan.name)));
-    let name = names.find(|name| !own.connections.contains_key(name)).unwrap_or_default();
+    let name = free_name(&plan.name, cluster_id, &Connections::load()?);
     let user =
         std::env::var("USER").ok().filter(|user| user != "root" && user.parse::<pvc_model::Name>().is_ok());
     let words = ["sh", "-c", NEW_CERTIFICATE, "sh", &plan.name, user.as_deref().unwrap_or("installer")];
@@ -243,6 +241,15 @@ async fn connect(plan: &Plan, first: &Host, pvc: &Pvc<'_>) -> Result<String, Fai
     own.default = Some(name.clone());
     own.save(&path)?;
     Ok(name)
+}
+
+/// `known` also has the connections for all users of this machine. The user's own one with the same name would hide them.
+fn free_name(wanted: &str, cluster_id: &str, known: &Connections) -> String {
+    let mut names =
+        std::iter::once(wanted.to_owned()).chain((2..).map(|number| format!("{wanted}-{number}")));
+    names
+        .find(|name| known.connections.get(name).is_none_or(|other| other.cluster_id == cluster_id))
+        .unwrap_or_default()
 }
 
 pub fn credentials_folder(connections: &Path, cluster_id: &str) -> PathBuf {
@@ -314,6 +321,15 @@ fn summary(plan: &Plan, status: &Value, connection: &str, problems: &[String]) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_connection_hides_none_to_another_cluster() {
+        let mut known = Connections::default();
+        let first = Connection { cluster_id: "c-1".to_owned(), ..Connection::default() };
+        known.connections.insert("pvc".to_owned(), first);
+        assert_eq!(free_name("pvc", "c-2", &known), "pvc-2");
+        assert_eq!(free_name("pvc", "c-1", &known), "pvc", "this machine is the cluster's first host");
+    }
 
     #[test]
     fn dhcp_leaves_room_for_fixed_addresses() {
