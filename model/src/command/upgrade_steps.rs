@@ -40,7 +40,7 @@ pub(super) fn advance(world: &World, sight: &Sight, context: &mut Context) -> Ch
                 None => Ok(Taken::Waits(String::new())),
             })
         }
-        None if cancelled => Ok(Taken::Ends(TaskState::Cancelled, done(&upgrade))),
+        None if cancelled => Ok(Taken::Ends(TaskState::Cancelled, done(world, &upgrade))),
         None => choose(&draft, &mut upgrade, sight),
     };
     let tell = |draft: &mut Draft<'_>, why: &str| {
@@ -111,7 +111,7 @@ fn progress(upgrade: &Upgrade, why: &str, cancelled: bool) -> String {
 }
 
 /// The message at the end.
-fn done(upgrade: &Upgrade) -> String {
+fn done(world: &World, upgrade: &Upgrade) -> String {
     let is_done = |node: &NodeUpgrade| node.step == UpgradeStep::Done;
     let count = upgrade.nodes.values().filter(|node| is_done(node)).count();
     let left = upgrade.nodes.iter().filter(|(_, node)| !is_done(node));
@@ -120,6 +120,9 @@ fn done(upgrade: &Upgrade) -> String {
         if upgrade.back { "the earlier version".to_owned() } else { format!("pvcd {}", upgrade.version) };
     let verb = if upgrade.back { "rolled back" } else { "upgraded" };
     let mut message = match left.as_slice() {
+        [] if count < world.nodes.len() => {
+            format!("{version} is on {}; the others were not part of this", counted(count, "node"))
+        }
         [] => format!("all {count} nodes have {version}"),
         left => format!("{version} is on {}; not {verb}: {}", counted(count, "node"), left.join(", ")),
     };
@@ -137,7 +140,7 @@ fn choose(draft: &Draft<'_>, upgrade: &mut Upgrade, sight: &Sight) -> Result<Tak
         if let Some(taken) = upgrade_renewal::choose(world, upgrade, now) {
             return Ok(taken);
         }
-        let mut message = done(upgrade);
+        let mut message = done(world, upgrade);
         if upgrade.nodes.values().any(|node| node.step != UpgradeStep::Done) {
             message.push_str(if upgrade.back {
                 " (off). Roll them back when they are up: pvc cluster upgrade --rollback"

@@ -181,6 +181,7 @@ fn a_rollback_reaches_the_nodes_that_were_upgraded_one_by_one() {
         assert_eq!(s.run(), [node]);
     }
     assert_eq!(s.versions(), "1 2 1 2 2");
+    assert_eq!(s.task().message, "pvcd 2 is on 3 nodes; the others were not part of this");
     s.c.ok(ResumeUpgrade { back: true });
     s.run();
     assert_eq!(s.versions(), "1 1 1 1 1");
