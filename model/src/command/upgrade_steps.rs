@@ -178,7 +178,12 @@ fn choose(draft: &Draft<'_>, upgrade: &mut Upgrade, sight: &Sight) -> Result<Tak
     }
     own.since = now;
     own.emptied &= node.spec.maintenance;
-    own.to = upgrade.wanted(&own, host);
+    let wanted = upgrade.wanted(&own, host);
+    // apt may have failed after it unpacked the packages. They have their versions then, but need the order again.
+    let is_unfinished = wanted.is_empty() && host.old_daemon && !own.installed;
+    if !is_unfinished {
+        own.to = wanted;
+    }
     let installs = !own.installed && (!own.to.is_empty() || has_updates(upgrade, host));
     let summary = if installs || reboots(upgrade, &own) || own.emptied || own.order != 0 {
         own.step = if reboots(upgrade, &own) { UpgradeStep::Emptying } else { UpgradeStep::Yielding };

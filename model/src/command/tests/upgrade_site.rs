@@ -34,6 +34,8 @@ pub struct Host {
     pub begun: Vec<u64>,
     /// What apt says instead of installing.
     pub fails: Option<String>,
+    /// dpkg has not configured its version, so the earlier daemon runs.
+    pub is_unpacked: bool,
     /// Its image for new hosts, and whether it can build one.
     pub image: &'static str,
     pub builds: bool,
@@ -56,6 +58,7 @@ impl Host {
             state: OrderState::Done,
             begun: Vec::new(),
             fails: None,
+            is_unpacked: false,
             image: "",
             builds: false,
         }
@@ -67,6 +70,7 @@ impl Host {
             installed: versions(&self.version),
             offered: versions(&self.offered),
             problem: self.problem.clone(),
+            old_daemon: self.is_unpacked,
             boot: self.boot.to_string(),
             order,
             can_build: crate::upgrade::Builds { api_vms: self.builds, host_image: self.builds },
@@ -210,7 +214,10 @@ impl Site {
                 PackageWork::Renew(_) => {}
                 PackageWork::Install { versions, .. } => match host.fails.clone() {
                     Some(why) => host.state = OrderState::Failed(why),
-                    None => host.version.clone_from(&versions["pvcd"]),
+                    None => {
+                        host.version.clone_from(&versions["pvcd"]);
+                        host.is_unpacked = false;
+                    }
                 },
             }
             self.boots(&node);

@@ -173,6 +173,22 @@ fn it_stops_where_apt_fails_and_goes_back() {
 }
 
 #[test]
+fn it_continues_with_packages_that_are_only_unpacked() {
+    let mut s = Site::new();
+    s.hosts.get_mut(&name("hv4")).unwrap().fails = Some("a dependency is not configured".into());
+    s.begin(plain()).expect("begins");
+    assert_eq!(s.run(), ["hv4"]);
+    let host = s.hosts.get_mut(&name("hv4")).unwrap();
+    host.fails = None;
+    host.version = "2".to_owned();
+    host.is_unpacked = true;
+    s.c.ok(ResumeUpgrade { back: false });
+    s.run();
+    assert_eq!(s.task().message, "all 5 nodes have pvcd 2");
+    assert_eq!(s.hosts[&name("hv4")].begun.len(), 2);
+}
+
+#[test]
 fn a_rollback_reaches_the_nodes_that_were_upgraded_one_by_one() {
     let mut s = Site::new();
     for node in ["hv4", "hv5", "hv2"] {
