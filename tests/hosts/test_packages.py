@@ -246,6 +246,10 @@ def a_host_leaves_and_joins_again(first, second):
     assert "only this host has these volumes: spare" in refused, f"{second.name} leaves with a volume:\n{refused}"
     pvc("storage volume remove spare", on=first)
     pvc("storage pool remove own", on=first)
+    pvc("affinity add quiet not-on-nodes --tag batch --node", second.name, on=first)
+    refused = second.run(*leave, check=False)
+    assert "pvc affinity remove quiet" in refused, f"{second.name} leaves although a rule names it:\n{refused}"
+    pvc("affinity remove quiet", on=first)
     refused = second.run(*leave, check=False)
     assert f"pvc node remove {second.name}" in refused and pid(second), f"{second.name} does not say how to leave:\n{refused}"
     pvc("node remove", second.name, on=first)

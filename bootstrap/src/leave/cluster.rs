@@ -13,8 +13,9 @@ use pvc_identity::Secret;
 use pvc_model::written::listed;
 use pvc_proto::v1::{
     CephStatus, ClusterStatus, DeleteNodeRequest, GetClusterStatusRequest, GetNodeRequest,
-    GetRepositoryKeyRequest, GetStorageRequest, ListRepositoriesRequest, ListVmsRequest, ListVolumesRequest,
-    NodeRole, RaftMember, SetVoterRequest, UpdateNodeRequest, Volume, VolumePhase, VolumeStatus,
+    GetRepositoryKeyRequest, GetStorageRequest, ListRepositoriesRequest, ListRulesRequest, ListVmsRequest,
+    ListVolumesRequest, NodeRole, RaftMember, Rule, SetVoterRequest, UpdateNodeRequest, Volume, VolumePhase,
+    VolumeStatus,
 };
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
@@ -99,6 +100,15 @@ pub async fn find(leaver: &Leaver) -> anyhow::Result<Option<Member>> {
             if vms.len() > names.len() { ", …" } else { "" }
         );
     }
+    // The cluster refuses the node's removal for these too, but a coordinator has given up its vote by then.
+    let rules = call(&client, ListRulesRequest::default(), LIMIT).await?.rules;
+    let names_node = |rule: &Rule| rule.spec.as_ref().is_some_and(|spec| spec.nodes.contains(node));
+    if let Some(rule) = rules.into_iter().find(names_node) {
+        let name = rule.meta.unwrap_or_default().name;
+        bail!(
+            "an affinity rule names this node: `pvc affinity modify {name}`, or `pvc affinity remove {name}`"
+        );
+    }
     let volumes = local_volumes(&client, node).await?;
     if !volumes.is_empty() {
         bail!(
@@ -114,7 +124,6 @@ pub async fn find(leaver: &Leaver) -> anyhow::Result<Option<Member>> {
     Ok(Some(Member { is_coordinator, others, note }))
 }
 
-/// The cluster refuses the node's removal for them, but a coordinator has given up its vote by then.
 async fn local_volumes(client: &Client, node: &str) -> anyhow::Result<Vec<String>> {
     let is_own = |volume: &Volume| {
         let phase = volume.status.as_ref().map(VolumeStatus::phase);
