@@ -81,8 +81,14 @@ fn check(shared: &Shared, world: &World) -> v1::ClusterCheck {
             )
         })
         .collect();
-    problems
-        .extend(plan::unfenceable(world).map(|node| (Severity::Warning, format!("{node} can't be fenced"))));
+    let acknowledged = world
+        .faults
+        .values()
+        .find(|fault| fault.meta.name.as_str() == UNFENCEABLE && fault.acknowledged_by.is_some());
+    let unfenceable = plan::unfenceable(world).filter(|node| {
+        acknowledged.is_none_or(|fault| !fault.affected.contains_key(&format!("node/{node}")))
+    });
+    problems.extend(unfenceable.map(|node| (Severity::Warning, format!("{node} can't be fenced"))));
     problems.extend(
         shared
             .audit

@@ -8,12 +8,13 @@ use pvc_coordinator::core::power::{
     BmcAccess, BmcFault, BmcRelay, FakeBmcs, Inspection, Power, PowerError, PowerState,
 };
 use pvc_coordinator::core::{CoordinatorOptions, next_leader};
-use pvc_coordinator::services::Nodes;
+use pvc_coordinator::services::{Incidents, Nodes};
 use pvc_model::feature::OURS;
 use pvc_model::node::NodeFacts;
 use pvc_model::{Name, Node, World};
 use pvc_proto::v1;
 use pvc_proto::v1::cluster_service_server::ClusterService;
+use pvc_proto::v1::incident_service_server::IncidentService;
 use pvc_proto::v1::node_service_server::NodeService;
 use tokio::time::sleep;
 use tonic::Code;
@@ -353,6 +354,24 @@ async fn a_node_without_a_bmc_is_a_fault_only_where_others_have_one() {
     assert!(stands_after(270).await);
     set(&api, "hv2", "b2").await;
     assert!(!stands_after(15).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_check_leaves_out_an_acknowledged_node_without_a_bmc() {
+    let (api, _rack) = upgraded().await;
+    let is_named = async || {
+        let incidents = Incidents(api.leading().await);
+        let check = incidents.check_cluster(admin(v1::CheckClusterRequest {})).await.expect("checked");
+        check.into_inner().summary.contains("hv2 can't be fenced")
+    };
+    api.define("web1", &[]).await;
+    api.run("web1", "hv2").await;
+    set(&api, "hv1", "b1").await;
+    sleep(Duration::from_secs(330)).await;
+    assert!(is_named().await);
+    let request = v1::AckFaultRequest { name: "nodes-unfenceable".into(), ..Default::default() };
+    api.info().await.ack_fault(admin(request)).await.expect("acknowledged");
+    assert!(!is_named().await);
 }
 
 #[tokio::test(start_paused = true)]
