@@ -121,6 +121,9 @@ def test_accesses_and_refusals(api: Api) -> None:
     (download,) = audit("--who alice --about volume/disk --since 10m")
     assert (download["kind"], download["address"]) == ("AUDIT_KIND_ACCESS", api.hosts.outside_address()), download
     assert audit("--who alice --kind refusal")[0]["summary"] == "DeleteUser user/alice"
+    refused(f"{api.login} network acl remove lan missing", "must-exist")
+    for network in ("lan", "7"):
+        assert [entry["summary"] for entry in audit(f"--about network/{network} --kind refusal")] == ["RemoveAclRule network/7"]
     watch = f"curl -s --noproxy * -m 4 --oauth2-bearer {api.admin} -H Accept:text/event-stream {api.url}/api/v1/watch?kinds=vm"
     assert subprocess.run(watch.split(), capture_output=True, check=False).stdout and not audit("--who service/api")
     for _ in range(300):

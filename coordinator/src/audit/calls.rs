@@ -11,6 +11,7 @@ use futures::StreamExt as _;
 use parking_lot::Mutex;
 use pvc_identity::Identity;
 use pvc_model::written::clip;
+use pvc_model::{Name, World};
 use pvc_proto::v1::{AuditEntry, AuditKind};
 use pvc_proto::wire::{Value, fields};
 use pvc_proto::{CALLER_ADDRESS, Method};
@@ -95,8 +96,8 @@ pub async fn turned_away(shared: &Shared, method: Option<&Method>, request: Requ
         }
         _ => None,
     };
-    let summary =
-        method.map_or(path, |method| summary(method, &head.and_then(Result::ok).unwrap_or_default()));
+    let head = head.and_then(Result::ok).unwrap_or_default();
+    let summary = method.map_or(path, |method| summary(&shared.core.world(), method, &head));
     refusal(shared, &origin, &actor, &summary, status);
 }
 
@@ -123,7 +124,7 @@ impl Tap {
 
     /// `failure`: the status in the answer's head.
     pub fn finish(self, shared: &Shared, origin: &Origin, actor: &str, failure: Option<Status>) {
-        let summary = || summary(self.0, &self.1.lock());
+        let summary = || summary(&shared.core.world(), self.0, &self.1.lock());
         match failure.filter(|status| status.code() != Code::Ok) {
             None if self.0.audit.is_some() => access(shared, origin, actor, &summary()),
             // The client tries again.
@@ -135,7 +136,17 @@ impl Tap {
     }
 }
 
-fn summary(method: &Method, head: &[u8]) -> String {
+/// The object as the entries of changes name it, so that one search finds both.
+fn object(world: &World, kind: &str, given: &str) -> String {
+    let network = || world.network(&given.parse::<Name>().ok()?).ok();
+    match kind {
+        "subject" => given.to_owned(),
+        "network" => network().map_or_else(|| format!("network/{given}"), |network| network.subject()),
+        _ => format!("{kind}/{given}"),
+    }
+}
+
+fn summary(world: &World, method: &Method, head: &[u8]) -> String {
     let length = head
         .get(1..PREFIX_BYTES)
         .map_or(0, |bytes| bytes.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)));
@@ -157,7 +168,7 @@ fn summary(method: &Method, head: &[u8]) -> String {
             .trim_end_matches("Service")
             .to_ascii_lowercase();
         let named = |(field, _): &(&str, u32)| {
-            Some(format!(" {}/{}", if *field == "name" { &kind } else { *field }, value(field)?))
+            Some(format!(" {}", object(world, if *field == "name" { &kind } else { *field }, &value(field)?)))
         };
         return method.name.to_owned() + &method.named_by.iter().filter_map(named).collect::<String>();
     };
@@ -188,13 +199,18 @@ mod tests {
         .encode_to_vec();
         let head = [&[0, 0, 0, 0, request.len() as u8], &request[..]].concat();
         let of = |name: &str, head: &[u8]| {
-            summary(pvc_proto::method(&format!("/pvc.v1.VmService/{name}")).unwrap(), head)
+            summary(&World::default(), pvc_proto::method(&format!("/pvc.v1.VmService/{name}")).unwrap(), head)
         };
         assert_eq!(of("SetVmPassword", &head), "set the password of {password} in vm/web1");
         assert_eq!(
             (of("StopVm", &head[..12]), of("StopVm", &head[..3])),
             ("StopVm vm/web1".to_owned(), "StopVm".to_owned())
         );
+    }
+
+    #[test]
+    fn a_subject_has_its_kind_already() {
+        assert_eq!(object(&World::default(), "subject", "vm/web1"), "vm/web1");
     }
 
     #[test]
