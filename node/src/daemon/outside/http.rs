@@ -1,5 +1,6 @@
 //! One HTTP request, by ureq. It blocks.
 
+use std::io::Read as _;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -39,7 +40,9 @@ fn exchange(request: &OutsideRequest) -> Result<OutsideAnswer, ureq::Error> {
         Some(body) => agent.run(head.body(body.as_slice())?)?,
         None => agent.run(head.body(())?)?,
     };
-    let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?;
+    // The status says whether the server has accepted the request, even if the body breaks off or never ends.
+    let mut body = Vec::new();
+    drop(answer.body_mut().as_reader().take(ANSWER_BYTES_MAX).read_to_end(&mut body));
     Ok(OutsideAnswer { status: answer.status().as_u16(), body })
 }
 
@@ -65,4 +68,28 @@ fn agent(request: &OutsideRequest) -> Result<Agent, ureq::Error> {
         .timeout_connect(Some(CONNECT_TIMEOUT))
         .timeout_global(Some(REQUEST_TIMEOUT));
     Ok(config.build().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn the_status_counts_whatever_becomes_of_the_body() {
+        for sent in [1, 2 * ANSWER_BYTES_MAX as usize] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let url = format!("http://{}/", listener.local_addr().unwrap());
+            let server = std::thread::spawn(move || {
+                let mut stream = listener.accept().unwrap().0;
+                BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty).unwrap();
+                stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\n").unwrap();
+                drop(stream.write_all(&vec![b'x'; sent]));
+            });
+            assert_eq!(send(&OutsideRequest { url, ..OutsideRequest::default() }).unwrap().status, 200);
+            server.join().unwrap();
+        }
+    }
 }
