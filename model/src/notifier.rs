@@ -142,7 +142,12 @@ impl Notifier {
     fn add_incidents(&self, world: &World, news: &mut News) {
         for (name, incident) in &world.incidents {
             let (announced, stage) = (self.status.incidents.get(name).copied(), stage(incident));
-            let is_old = incident.closed && incident.meta.updated <= self.meta.created;
+            // Before its last change, it may have left warnings out.
+            let wanted_since = match incident.severity() {
+                Severity::Warning => self.meta.updated,
+                Severity::Critical => self.meta.created,
+            };
+            let is_old = incident.closed && incident.meta.updated <= wanted_since;
             // The node is back, and the message about its end follows at once.
             let is_ending = announced.is_some() && incident.ended.is_some() && !incident.closed;
             if announced >= Some(stage)

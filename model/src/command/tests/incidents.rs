@@ -94,6 +94,29 @@ fn the_change_of_a_notifier_is_an_event_with_both_values() {
 }
 
 #[test]
+fn a_lower_severity_sends_no_past_incidents() {
+    let set_severity = |cluster: &mut Cluster, severity: Severity| {
+        let spec = NotifierSpec { severity, ..cluster.world.notifiers[&name("ops")].spec.clone() };
+        let secrets = Sealed::default();
+        notify(cluster, NotifierCommand::Update { spec, secrets, old_secrets: Sealed::default() });
+    };
+    for changes_later in [false, true] {
+        let mut cluster = cluster();
+        set_severity(&mut cluster, if changes_later { Severity::Critical } else { Severity::Warning });
+        cluster.unreachable("hv2");
+        after(&mut cluster, 5);
+        is_back(&mut cluster);
+        after(&mut cluster, 1);
+        boot(&mut cluster, "first");
+        assert_eq!(after(&mut cluster, 10).severity(), Severity::Warning);
+        if changes_later {
+            set_severity(&mut cluster, Severity::Warning);
+        }
+        assert_eq!(message(&mut cluster).is_empty(), changes_later);
+    }
+}
+
+#[test]
 fn why_names_the_failure_or_the_move_that_placed_a_vm() {
     let placement = |c: &Cluster| {
         let findings = crate::why::of_vm(&c.world, &c.vm("a"));
