@@ -80,6 +80,10 @@ def test_an_untrusted_mail_server_is_refused(site: Site) -> None:
     refused("notify test untrusted", "certificate")
 
 
+def test_a_change_of_a_mail_notifier_says_what_it_leaves(site: Site) -> None:
+    refused(f"notify modify ops --proxy {site.hook.url}", "is not used for mail")
+
+
 def test_webhooks(site: Site) -> None:
     hook = site.hook
     Path("secret").write_text("planted-bearer\r\n")

@@ -48,6 +48,9 @@ pub(super) fn merged(
             "spec.user" => spec.user.clone_from(&given.user),
             "spec.no_tls" => spec.no_tls = given.no_tls,
             "spec.ca_pem" => spec.ca_pem.clone_from(&given.ca_pem),
+            "spec.proxy" if is_mail && !given.proxy.is_empty() => {
+                return Err(at.field("spec").field("proxy").refuse("bad-url", "is not used for mail"));
+            }
             "spec.proxy" => spec.proxy.clone_from(&given.proxy),
             "password" => whole.password.clone_from(&password),
             "headers" => whole.headers.clone_from(&headers),
