@@ -285,6 +285,7 @@ async fn modify(cx: &mut Context<'_>, given: Modify) -> Result<(), Failure> {
         return Err(failure.help("see `pvc notify modify --help`"));
     }
     refuse_other_kind(cx, &given).await?;
+    let keeps_sender = !given.settings.mail.is_empty() && given.settings.from.is_none();
     let Loaded { spec, password, headers, template } = given.settings.load(cx)?;
     let name = given.name;
     let sentence = format!("notifier/{name} changed; try it: pvc notify test {name}");
@@ -298,5 +299,9 @@ async fn modify(cx: &mut Context<'_>, given: Modify) -> Result<(), Failure> {
         update_mask: Some(mask),
     };
     let reply = cx.call(request).await?;
+    let NotifierSpec { from, to, .. } = reply.spec.clone().unwrap_or_default();
+    if keeps_sender && !to.contains(&from) && !cx.global.quiet {
+        cx.io.note(format!("the sender is still {from}; --from changes it"));
+    }
     cx.done(&reply, &name, sentence)
 }
