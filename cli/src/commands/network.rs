@@ -209,7 +209,7 @@ fn apply_boot(settings: &Settings, managed: &mut ManagedNetwork) {
         [(boot_server, &mut boot.server), (boot_file, &mut boot.file), (uefi_boot_file, &mut boot.uefi_file)];
     for (given, field) in fields {
         if let Some(given) = given {
-            field.clone_from(given);
+            *field = or_none(given).unwrap_or_default();
             managed.boot = Some(NetworkBoot::default());
         }
     }
@@ -354,5 +354,18 @@ impl Listing for NetworkList {
 
     fn table(networks: &[&Network], colour: bool) -> String {
         show::network::table(networks, colour)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn none_removes_a_boot_file() {
+        let boot = NetworkBoot { server: "192.0.2.1".into(), file: "bios".into(), uefi_file: "uefi".into() };
+        let mut managed = ManagedNetwork { boot: Some(boot.clone()), ..ManagedNetwork::default() };
+        apply_boot(&Settings { boot_file: Some("none".into()), ..Settings::default() }, &mut managed);
+        assert_eq!(managed.boot, Some(NetworkBoot { file: String::new(), ..boot }));
     }
 }
