@@ -80,7 +80,9 @@ def load(name: str | None = None) -> Connection:
     for path in (SYSTEM_FILE, user_file()):
         try:
             content = _parse(path) if path else {}
-        except PermissionError:
+        except PermissionError as error:
+            if path != SYSTEM_FILE:
+                raise ConfigError(f"could not read {path}: {error.strerror}") from error
             # The host's file may be readable only for root. A user with their own connections does not need it.
             closed = f" ({path} may not be read)"
             continue

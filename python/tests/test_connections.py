@@ -87,3 +87,12 @@ class Connections(unittest.TestCase):
             self.assertIn("may not be read", self.refused())
             self.user.write_text(ENTRY.format(name="b"))
             self.assertEqual(pvc.load().token, "pvct1b")
+
+    def test_the_hosts_cluster_is_not_taken_because_the_users_file_may_not_be_read(self):
+        def closed(path, **_):
+            if path == self.user:
+                raise PermissionError(13, "Permission denied")
+            return ENTRY.format(name="a")
+
+        with mock.patch.object(pathlib.Path, "read_text", closed):
+            self.assertEqual(self.refused(), f"could not read {self.user}: Permission denied")
