@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import threading
 import time
 import uuid
+import weakref
 from typing import Any, Callable, Iterable, Iterator
 
 import grpc
@@ -34,6 +36,8 @@ class Client(Api):
     def __init__(self, connection: Connection, timeout: float = TIMEOUT) -> None:
         self._coordinators = Coordinators(connection)
         self._timeout = timeout
+        self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
+        self._watches_lock = threading.Lock()
 
     def __enter__(self) -> Client:
         return self
@@ -42,7 +46,11 @@ class Client(Api):
         self.close()
 
     def close(self) -> None:
-        """Ends all calls and connections."""
+        """Ends all watches, streams and connections."""
+        with self._watches_lock:
+            # They would connect again.
+            for watch in self._watches:
+                watch.cancel()
         self._coordinators.close()
 
     @property
@@ -115,7 +123,10 @@ class Client(Api):
             again.start_revision = revision
             return self._coordinators.stream(method, again, self._time(timeout))
 
-        return Watch(opened, request.start_revision, method.answer)
+        watch = Watch(opened, request.start_revision, method.answer)
+        with self._watches_lock:
+            self._watches.add(watch)
+        return watch
 
     def _time(self, timeout: float | None) -> float:
         return self._timeout if timeout is None else timeout

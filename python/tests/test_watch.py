@@ -124,6 +124,13 @@ class Watching(WithCluster):
         self.addCleanup(timer.cancel)
         self.assertEqual(list(watch), [])
 
+    def test_it_ends_with_its_client(self):
+        with self.client() as client:
+            watch = client.watch_vms()
+            told(watch, 2)
+        self.cluster.put("web2")
+        self.assertIsNone(next(watch, None))
+
 
 class Tasks(WithCluster):
     def setUp(self):
