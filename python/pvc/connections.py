@@ -35,6 +35,8 @@ class Connection:
     token: typing.Optional[str] = dataclasses.field(default=None, repr=False)
 
     def __post_init__(self) -> None:
+        # grpcio would refuse the line break at the end of a token's file, and quote the token.
+        self.token = self.token and self.token.strip()
         if isinstance(self.coordinators, str):
             raise ConfigError("coordinators must be a list of host:port, not a string")
         if not self.coordinators:

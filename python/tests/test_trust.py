@@ -40,6 +40,10 @@ class Token(WithCluster):
         with pvc.Client(pvc.Connection(self.cluster.addresses, self.authority.ca, token=self.token)) as client:
             self.assertEqual(client.who_am_i().identity, "admin/test")
 
+    def test_a_token_may_end_with_a_line_break(self):
+        with pvc.Client(pvc.Connection(self.cluster.addresses, self.authority.ca, token=f"{self.token}\n"), 5) as client:
+            self.assertEqual(client.who_am_i().identity, "admin/test")
+
     def test_a_wrong_token_is_refused(self):
         with pvc.Client(pvc.Connection(self.cluster.addresses, self.authority.ca, token="pvct1other")) as client:
             with self.assertRaises(pvc.Unauthenticated) as raised:
