@@ -72,7 +72,7 @@ class Convergence:
         else:
             self._update()
         if not self._check_mode and "disks" in self._spec:
-            self._wait.disks()
+            self._wait.disks(self._vm)
         if state != "stopped":
             self._restart_if_allowed()
         if not self._check_mode and not HOT_PLUGGED.isdisjoint(self._spec):

@@ -61,12 +61,15 @@ class Waiting:
             if task["kind"] == "vm.attach-disk" and int(task["meta"]["revision"]) >= updated["meta"]["revision"]:
                 self.task(task)
 
-    def disks(self) -> None:
-        """Until all volumes exist, and the guest has released those that were taken from it."""
+    def disks(self, wanted: Vm) -> None:
+        """Until all volumes of `wanted` exist, and the guest has released those that were taken from it."""
 
         def probe() -> None:
             vm = self._api.get_vm(self._name)
-            for volume in (disk["volume"] for disk in vm["spec"]["disks"]):
+            for volume in (disk["volume"] for disk in wanted["spec"]["disks"]):
+                # That is how a failed hot-plug ends, also one that an earlier run has begun.
+                if all(disk["volume"] != volume for disk in vm["spec"]["disks"]):
+                    raise FailedError(f"vm/{self._name} has lost its disk {volume}; `pvc vm history {self._name}` says why")
                 status = self._api.get_volume_status(volume)
                 if status["phase"] == "VOLUME_PHASE_FAILED":
                     raise FailedError(f"vm/{self._name}: volume {volume} has failed: {status['reason']}")
