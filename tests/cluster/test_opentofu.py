@@ -691,3 +691,14 @@ def test_no_apply_succeeds_without_the_pool_and_the_size_of_a_disk(start_cluster
     tofu.edit("pvc_volume.data.name", 'pvc_volume.data.name, size = "8M"')
     tofu.apply()
     assert int(volume("info new")["spec"]["sizeBytes"]) == 8 * MIB
+
+
+def test_a_disk_that_others_add_does_not_take_the_key_of_another_one(start_cluster):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + ONE_VM.replace("nics ", "running = false\n nics"))
+    tofu.apply()
+    pvc("vm disk add a data:2M,bus=scsi")
+    tofu.run("apply -refresh-only -auto-approve")
+    assert "volume data stays" in tofu.run("plan")
+    tofu.run("destroy -auto-approve")
+    assert [found["meta"]["name"] for found in volumes()] == ["data"]

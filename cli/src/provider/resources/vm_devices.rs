@@ -72,20 +72,33 @@ fn key_with(map: &Value, attribute: &str, value: &str) -> Option<String> {
     entries(map).find(has_it).map(|(key, _)| key.clone())
 }
 
+/// No two disks have the same key: one would hide the other, and get its `delete_with_vm`.
 fn keyed_disks(vm: &Vm, state: &Value) -> Vec<Keyed<Disk>> {
     let known = &state["disks"];
     let prefix = format!("{}-", vm.meta.clone().unwrap_or_default().name);
     let disks = vm.spec.clone().unwrap_or_default().disks;
-    let is_present = |key: &String| disks.iter().any(|disk| known[key]["volume"] == disk.volume);
-    let key_of = |disk: &Disk| {
-        let renamed = || key_with(known, "serial", &disk.serial).filter(|key| !is_present(key));
-        let short = || disk.volume.strip_prefix(&prefix).map(str::to_owned).filter(|key| !is_present(key));
-        key_with(known, "volume", &disk.volume)
-            .or_else(renamed)
-            .or_else(short)
-            .unwrap_or_else(|| disk.volume.clone())
-    };
-    disks.iter().map(|disk| Keyed { key: key_of(disk), device: disk.clone() }).collect()
+    let rules: [&dyn Fn(&Disk) -> Option<String>; 4] = [
+        &|disk: &Disk| key_with(known, "volume", &disk.volume),
+        &|disk: &Disk| key_with(known, "serial", &disk.serial),
+        &|disk: &Disk| disk.volume.strip_prefix(&prefix).map(str::to_owned),
+        &|disk: &Disk| Some(disk.volume.clone()),
+    ];
+    let mut keys: Vec<Option<String>> = vec![None; disks.len()];
+    for rule in rules {
+        for (index, disk) in disks.iter().enumerate() {
+            let key = rule(disk);
+            if keys[index].is_none() && !keys.contains(&key) {
+                keys[index] = key;
+            }
+        }
+    }
+    keys.into_iter()
+        .zip(disks)
+        .map(|(key, device)| Keyed {
+            key: key.unwrap_or_else(|| format!("volume/{}", device.volume)),
+            device,
+        })
+        .collect()
 }
 
 fn keyed_nics(vm: &Vm, state: &Value) -> Vec<Keyed<Nic>> {
@@ -471,6 +484,25 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn no_two_disks_have_one_key() {
+        let disks = ["data", "a-data"].map(|volume| Disk { volume: volume.to_owned(), ..Disk::default() });
+        let vm = Vm {
+            meta: Some(pvc_proto::v1::Meta { name: "a".to_owned(), ..Default::default() }),
+            spec: Some(VmSpec { disks: disks.into(), ..VmSpec::default() }),
+            ..Vm::default()
+        };
+        for (disks, expected) in [
+            (Value::Null, ["volume/data", "data"]),
+            (json!({"data": {"volume": "a-data"}}), ["volume/data", "data"]),
+            (json!({"data": {"volume": "data"}}), ["data", "a-data"]),
+        ] {
+            let state = json!({ "disks": disks });
+            let keys: Vec<String> = keyed_disks(&vm, &state).into_iter().map(|disk| disk.key).collect();
+            assert_eq!(keys, expected);
+        }
+    }
 
     #[test]
     fn a_plan_warns_of_an_image_that_has_no_effect() {
