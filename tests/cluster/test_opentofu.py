@@ -702,3 +702,14 @@ def test_a_disk_that_others_add_does_not_take_the_key_of_another_one(start_clust
     assert "volume data stays" in tofu.run("plan")
     tofu.run("destroy -auto-approve")
     assert [found["meta"]["name"] for found in volumes()] == ["data"]
+
+
+def test_a_forced_replacement_deletes_no_volume_whose_key_is_removed(start_cluster):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + ONE_VM.replace("nics ", "running = false\n nics"))
+    tofu.apply()
+    tofu.edit(', data = { size = "2M", delete_with_vm = true, bus = "scsi" }', "")
+    tofu.refuses("apply -auto-approve -replace=pvc_vm.a", "would delete volume a-data")
+    tofu.apply()
+    tofu.apply("-replace=pvc_vm.a")
+    assert [found["meta"]["name"] for found in volumes()] == ["a-data", "a-root"]

@@ -189,6 +189,24 @@ pub(super) fn refuse_losing_volumes(change: &Change) -> Result<(), Failure> {
     Ok(())
 }
 
+/// For a forced replacement. The plan of an update comes first, and says that such a volume stays. OpenTofu shows only its warnings.
+pub(super) fn refuse_deleting_dropped_volumes(change: &Change) -> Result<(), Failure> {
+    let planned = &change.planned;
+    if is_unknown(&planned["disks"]) {
+        return Ok(());
+    }
+    for (key, was) in entries(&change.before["disks"]) {
+        let volume = text(&was["volume"]);
+        let is_dropped = planned["disks"].get(key).is_none() && !has_volume(planned, volume);
+        if is_dropped && was[DELETE_WITH_VM] == true && was["cdrom"] != true {
+            let detail = format!("its replacement would delete volume {volume}, whose key {key} is removed");
+            return Err(Failure::usage(format!("vm/{}", text(&change.before["name"])), detail)
+                .help("remove the key in one apply, and replace the VM in the next"));
+        }
+    }
+    Ok(())
+}
+
 /// For a new VM that takes the place of another one, whose volumes in `deleted` go first. The cluster would refuse it only after that.
 pub(super) async fn refuse_impossible_disks(
     api: &Api,
@@ -364,9 +382,10 @@ pub(super) fn plan(change: &mut Change) -> Result<(), Failure> {
                     "" => "another volume".to_owned(),
                     name => format!("volume {name}"),
                 };
+                let or_replaces = if was[DELETE_WITH_VM] == true { " or replaces the VM" } else { "" };
                 change.diagnostics.push(Diagnostic::warning(
                     format!("disk {key} of vm/{vm} gets {new} in place of {volume}"),
-                    format!("Unless this plan renames it, volume {volume} stays."),
+                    format!("Unless this plan renames it{or_replaces}, volume {volume} stays."),
                 ));
             }
             None => change.diagnostics.push(Diagnostic::warning(

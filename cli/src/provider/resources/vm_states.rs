@@ -31,8 +31,9 @@ impl States {
         self.staying.borrow_mut().insert(text(&state["id"]).to_owned());
     }
 
-    pub fn note_replaced(&self, state: &Value) {
-        self.staying.borrow_mut().remove(text(&state["id"]));
+    /// True: its first plan has kept it, so `-replace` or `replace_triggered_by` asks for this.
+    pub fn note_replaced(&self, state: &Value) -> bool {
+        self.staying.borrow_mut().remove(text(&state["id"]))
     }
 
     fn stays(&self, uid: &str) -> bool {
