@@ -713,3 +713,23 @@ def test_a_forced_replacement_deletes_no_volume_whose_key_is_removed(start_clust
     tofu.apply()
     tofu.apply("-replace=pvc_vm.a")
     assert [found["meta"]["name"] for found in volumes()] == ["a-data", "a-root"]
+
+
+def test_a_volume_keeps_its_serial_number_under_the_key_of_another_one(start_cluster):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + """
+        resource "pvc_vm" "a" {
+          name    = "a"
+          vcpus   = 1
+          memory  = "32M"
+          running = false
+          disks   = merge(
+            { root = { size = "4M" } },
+            { for index, name in ["logs", "ledger"] : "data${index}" => { volume = name, size = "2M" } },
+          )
+        }""")
+    tofu.apply()
+    for old, new, names in [('"logs", ', "", ["ledger"]), ('"ledger"', '"cache", "ledger"', ["cache", "ledger"])]:
+        tofu.edit(old, new)
+        tofu.apply()
+        assert {disk["volume"]: disk["serial"] for disk in spec("a")["disks"]} == {name: name for name in ["a-root", *names]}

@@ -203,8 +203,7 @@ impl Provider {
             if config.is_null() { Value::Null } else { state::planned(&kind.attributes, &config, &prior) };
         let before = shown_before(&request.private);
         let present = state::completed(&kind.attributes, &prior, &before);
-        let mut change =
-            Change { present, before, is_known: is_wholly_known(&config), ..Change::new(prior, planned) };
+        let mut change = Change { present, before, config, ..Change::new(prior, planned) };
         if change.is_update() {
             change.replacing = state::replacing(&kind.attributes, &change.present, &change.planned);
         }

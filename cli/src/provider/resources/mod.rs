@@ -41,8 +41,8 @@ pub(super) struct Change {
     pub present: Value,
     /// In a plan: what the cluster showed last. A creation has it too if it replaces a VM, or an object that is not tainted.
     pub before: Value,
-    /// In a plan: no value of the configuration waits for the apply.
-    pub is_known: bool,
+    /// In a plan: the configuration. It has null for what the cluster chooses.
+    pub config: Value,
     /// The attributes whose change needs a new object.
     pub replacing: Vec<AttributePath>,
     /// The new object exists, even if a later step fails.
@@ -60,7 +60,7 @@ impl Change {
             planned,
             present: Value::Null,
             before: Value::Null,
-            is_known: false,
+            config: Value::Null,
             replacing: Vec::new(),
             is_created: false,
             stored: None,

@@ -151,6 +151,7 @@ impl Resource for Vms {
                 None => Ok(()),
             };
         }
+        vm_devices::release_serials(change);
         let stays_on = should_run(&change.prior) && should_run(&change.planned);
         if stays_on && change.changes("name") && change.planned["allow_restart"] != true {
             let refusal = Failure::usage(

@@ -15,7 +15,7 @@ use crate::provider::messages::{message, shown};
 use crate::provider::protocol::{AttributePath, Diagnostic};
 use crate::provider::schema::{Attribute, Nesting, Type, attributes};
 use crate::provider::state::has_other_origin;
-use crate::provider::value::{entries, is_unknown, text};
+use crate::provider::value::{entries, is_unknown, text, unknown};
 
 const BOOT_DISK_DEFAULT: &str = "root";
 /// They count when a disk's volume is created.
@@ -397,6 +397,23 @@ pub(super) fn plan(change: &mut Change) -> Result<(), Failure> {
     Ok(())
 }
 
+/// A serial number that the cluster has chosen stays with a volume that gets another key, because the guest may mount the disk by it.
+pub(super) fn release_serials(change: &mut Change) {
+    let Change { prior, planned, config, .. } = change;
+    let mut released = Vec::new();
+    for (key, disk) in entries(&planned["disks"]).filter(|(_, disk)| disk.is_object()) {
+        let had = text(&prior["disks"][key]["volume"]);
+        let gets = volume_name(planned, key, disk);
+        let moves = had != gets && (has_volume(prior, &gets) || has_volume(planned, had));
+        if (moves || is_unknown(&disk["volume"])) && config["disks"][key]["serial"].is_null() {
+            released.push(key.clone());
+        }
+    }
+    for key in released {
+        planned["disks"][key]["serial"] = unknown();
+    }
+}
+
 /// The present devices in their order, without those that the change drops, and then its new ones. A device that others have added
 /// since the plan stays. `make` gets the key, its attributes, and the present device.
 fn merged<D: Clone>(
@@ -423,9 +440,9 @@ fn merged<D: Clone>(
     Ok(all.into_iter().map(|keyed| keyed.device).collect())
 }
 
-/// The present device with this key. If the key is new, the one that is the same device.
+/// The present device that is the same one, or else the one with this key.
 fn former<'d, D>(present: &'d [Keyed<D>], key: &str, is_same: impl Fn(&D) -> bool) -> Option<&'d Keyed<D>> {
-    present.iter().find(|old| old.key == key).or_else(|| present.iter().find(|old| is_same(&old.device)))
+    present.iter().find(|old| is_same(&old.device)).or_else(|| present.iter().find(|old| old.key == key))
 }
 
 /// The spec that the change asks for. `vm`: the VM as it is now.
@@ -538,7 +555,7 @@ mod tests {
         let prior = json!({"name": "a", "disks": {"old": {"volume": "a-data"}}});
         for (disks, warnings) in [
             (json!({"new": {"volume": "a-data"}}), 0),
-            (json!({"data": {"volume": crate::provider::value::unknown()}}), 0),
+            (json!({"data": {"volume": unknown()}}), 0),
             (json!({"old": {"volume": "other"}}), 1),
         ] {
             let planned = json!({"name": "a", "disks": disks});
@@ -614,7 +631,7 @@ mod tests {
     fn no_replacement_deletes_a_volume_that_the_new_vm_names() {
         let old = json!({"name": "a", "disks": {"data": {"volume": "a-data", "size": "2M", "delete_with_vm": true}}});
         for planned in [
-            json!({"disks": {"data": {"volume": crate::provider::value::unknown(), "size": "2M"}}}),
+            json!({"disks": {"data": {"volume": unknown(), "size": "2M"}}}),
             json!({"disks": {"data": {"volume": "a-data", "delete_with_vm": true}}}),
             json!({"disks": {"data": {"volume": "a-data"}}}),
             json!({"disks": {"kept": {"volume": "a-data"}}}),

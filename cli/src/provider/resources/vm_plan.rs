@@ -13,7 +13,7 @@ use crate::call::request_id;
 use crate::failure::Failure;
 use crate::provider::api::Api;
 use crate::provider::protocol::Diagnostic;
-use crate::provider::value::{is_unknown, text};
+use crate::provider::value::{is_unknown, is_wholly_known, text};
 
 const ACCESS_RULES: [&str; 3] = ["admin-only", "strict-roles", vm_devices::ADMIN_ONLY_APART];
 
@@ -63,7 +63,7 @@ pub(super) async fn plan_tainted(api: &Api, change: &mut Change) -> Result<(), F
 
 /// Every replacement is planned as a creation too, one by `-replace` or a taint only so. The sign is that the VM exists.
 pub(super) async fn plan_creation(api: &Api, change: &Change) -> Result<(), Failure> {
-    if change.is_known {
+    if is_wholly_known(&change.config) {
         check_form(api, change).await?;
     }
     let old = if change.before.is_null() { &change.planned } else { &change.before };
