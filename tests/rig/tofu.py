@@ -8,8 +8,9 @@ import textwrap
 from pathlib import Path
 from typing import Any
 
+from .disks import MIB, make_disk
 from .paths import CHECKOUT, PROGRAMS
-from .process import TIMEOUT, RigError
+from .process import TIMEOUT, RigError, pvc
 
 TOFU = os.environ.get("PVC_TOFU", "tofu")
 
@@ -17,6 +18,37 @@ TOFU = os.environ.get("PVC_TOFU", "tofu")
 def example() -> str:
     """The manual's main.tf."""
     return textwrap.dedent(re.split(r" *```.*\n", (CHECKOUT / "docs/opentofu.md").read_text())[1])
+
+
+HEADER = example().split("variable")[0]
+ONE_VM = """
+resource "pvc_vm" "a" {
+  name   = "a"
+  vcpus  = 1
+  memory = "32M"
+  # It has no operating system that could shut down.
+  shutdown_grace_seconds = 1
+  disks = { root = { size = "4M", delete_with_vm = true }, data = { size = "2M", delete_with_vm = true, bus = "scsi" } }
+  nics  = { one = { network = pvc_network.lan.description }, two = { network = pvc_network.lan.description } }
+}
+
+resource "pvc_network" "lan" {
+  vni         = 7
+  description = "lan"
+  managed     = { domain = "lan.example", ipv4 = { subnet = "10.7.0.0/24", gateway = "10.7.0.1" } }
+}
+"""
+
+
+def make_image() -> None:
+    """Its boot sector halts, so that the guests need no processor."""
+    make_disk("image.raw", 4 * MIB, 2, 4096)
+    with open("image.raw", "r+b") as image:
+        image.write(bytes.fromhex("faf4ebfd"))
+
+
+def spec(vm: str) -> Any:
+    return pvc(f"vm info {vm}")["spec"]
 
 
 class Tofu:
