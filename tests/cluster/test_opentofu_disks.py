@@ -294,3 +294,23 @@ def test_a_volume_keeps_its_serial_number_under_the_key_of_another_one(start_clu
         tofu.edit(old, new)
         tofu.apply()
         assert {disk["volume"]: disk["serial"] for disk in spec("a")["disks"]} == {name: name for name in ["a-root", *names]}
+
+
+def test_no_vm_is_destroyed_for_a_successor_that_the_cluster_refuses(start_cluster):
+    start_cluster("--hosts 1")
+    make_image()
+    pvc("image add os image.raw")
+    tofu = Tofu(HEADER + ONE_VM.replace("nics ", "running = false\n nics"))
+    tofu.edit("delete_with_vm = true, bus", "bus")
+    tofu.apply()
+    tofu.edit('size = "4M"', 'image = "os"')
+    for old, new, reason in [
+        ("vcpus  = 1", "vcpus = 3\n sockets = 2", "vcpus-of-topology"),
+        ('"32M"', '"4T"', "fits-a-node"),
+        ('image = "os"', 'image = "os", pool = "typo"', "pool-must-exist"),
+        ('image = "os"', 'image = "os", image_snapshot = "typo"', "must-exist"),
+    ]:
+        tofu.edit(old, new)
+        tofu.refuses("plan", reason)
+        tofu.edit(new, old)
+    assert "forces replacement" in tofu.apply()

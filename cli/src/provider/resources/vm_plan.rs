@@ -16,6 +16,8 @@ use crate::provider::protocol::Diagnostic;
 use crate::provider::value::{is_unknown, is_wholly_known, text};
 
 const ACCESS_RULES: [&str; 3] = ["admin-only", "strict-roles", vm_devices::ADMIN_ONLY_APART];
+/// Objections that no resource of the same plan can remove. `must-exist` is that of an image's snapshot.
+const LASTING_RULES: [&str; 4] = ["fits-a-node", "node-must-exist", "pool-must-exist", "must-exist"];
 
 pub(super) fn smallest() -> VmSpec {
     VmSpec { vcpus: 1, memory_mib: 16, ..VmSpec::default() }
@@ -63,8 +65,9 @@ pub(super) async fn plan_tainted(api: &Api, change: &mut Change) -> Result<(), F
 
 /// Every replacement is planned as a creation too, one by `-replace` or a taint only so. The sign is that the VM exists.
 pub(super) async fn plan_creation(api: &Api, change: &Change) -> Result<(), Failure> {
-    if is_wholly_known(&change.config) {
-        check_form(api, change).await?;
+    let is_known = is_wholly_known(&change.config);
+    if is_known {
+        check_form(api, change, vm_devices::spec(&Vm::default(), change)?, &[]).await?;
     }
     let old = if change.before.is_null() { &change.planned } else { &change.before };
     if text(&old["name"]).is_empty() {
@@ -73,7 +76,31 @@ pub(super) async fn plan_creation(api: &Api, change: &Change) -> Result<(), Fail
     let Some(vm) = find(api, old).await? else { return Ok(()) };
     check_access(api, change).await?;
     let deleted = vm_devices::own_volumes(api, &vm, old).await?.deleted;
-    vm_devices::refuse_impossible_disks(api, change, &deleted).await
+    vm_devices::refuse_impossible_disks(api, change, &deleted).await?;
+    if is_known {
+        let spec = beside(&vm, &deleted, vm_devices::spec(&Vm::default(), change)?);
+        check_form(api, change, spec, &LASTING_RULES).await?;
+    }
+    Ok(())
+}
+
+/// The spec without the volumes and addresses of the VM that it replaces, which would be the only objection that the cluster names.
+fn beside(old: &Vm, deleted: &[String], mut spec: VmSpec) -> VmSpec {
+    let old_disks = old.spec.clone().unwrap_or_default().disks;
+    for disk in spec.disks.iter_mut().filter(|disk| !disk.cdrom) {
+        let Some(was) = old_disks.iter().find(|was| was.volume == disk.volume) else { continue };
+        if !deleted.contains(&disk.volume) {
+            // A blank volume stands for the one that stays.
+            disk.create_bytes = 1 << 20;
+            disk.pool.clone_from(&was.pool);
+        }
+        disk.volume = format!("check-{}", request_id());
+    }
+    for nic in &mut spec.nics {
+        nic.mac.clear();
+        nic.addresses.clear();
+    }
+    spec
 }
 
 /// What the cluster has against such a VM. It has another name, because a VM that it replaces still exists.
@@ -88,9 +115,9 @@ async fn refusal_of(api: &Api, spec: VmSpec) -> Option<Status> {
     api.session.client().call(api.session.ask(request)).await.err()
 }
 
-/// Asks the cluster whether such a VM can ever be valid.
-async fn check_form(api: &Api, change: &Change) -> Result<(), Failure> {
-    let Some(status) = refusal_of(api, vm_devices::spec(&Vm::default(), change)?).await else {
+/// Asks the cluster whether such a VM can ever be valid. `rules`: its other objections that count.
+async fn check_form(api: &Api, change: &Change, spec: VmSpec, rules: &[&str]) -> Result<(), Failure> {
+    let Some(status) = refusal_of(api, spec).await else {
         return Ok(());
     };
     let code = status.code();
@@ -99,7 +126,7 @@ async fn check_form(api: &Api, change: &Change) -> Result<(), Failure> {
     let is_invalid = code == Code::InvalidArgument && refusal.rule != "bad-network";
     // A viewer may plan. Its refusal is about the caller, not about the VM.
     let is_denied = code == Code::PermissionDenied && refusal.subject.starts_with("vm/");
-    if is_invalid || is_denied {
+    if is_invalid || is_denied || rules.contains(&refusal.rule.as_str()) {
         return Err(Failure { subject: format!("vm/{}", text(&change.planned["name"])), ..refusal });
     }
     Ok(())
