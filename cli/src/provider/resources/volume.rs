@@ -192,6 +192,10 @@ impl Resource for Volumes {
             // It has moved there with its VM.
             change.replacing.retain(|path| *path != AttributePath::of("node"));
         }
+        if change.planned["admin_only"] == true && change.before["admin_only"] == true {
+            // A copy of an admin-only volume is one too, without saying so.
+            change.replacing.retain(|path| *path != AttributePath::of("admin_only"));
+        }
         if change.prior.is_null() && !change.before.is_null() {
             // It replaces an object, also if only `-replace` asks for that.
             require_source(change)?;
@@ -282,6 +286,20 @@ mod tests {
             let volumes = Volumes { are_images: false };
             assert!(volumes.plan(None, &mut change).await.is_ok());
             assert_eq!(change.replacing.len(), usize::from(is_replaced));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_volume_that_is_admin_only_is_not_replaced_to_become_so() {
+        for is_admin_only in [true, false] {
+            let mut change = Change {
+                before: json!({"name": "data", "admin_only": is_admin_only}),
+                replacing: vec![AttributePath::of("admin_only")],
+                ..Change::new(json!({"name": "data"}), json!({"name": "data", "admin_only": true}))
+            };
+            let volumes = Volumes { are_images: false };
+            assert!(volumes.plan(None, &mut change).await.is_ok());
+            assert_eq!(change.replacing.is_empty(), is_admin_only);
         }
     }
 
