@@ -63,3 +63,16 @@ def test_the_revocation_of_a_mistyped_name_warns(start_cluster) -> None:
     pvc("certificate create alice --out alice")
     assert "knows no certificate" in notes("-y certificate revoke admin/alcie")
     assert "knows no certificate" not in notes("-y certificate revoke admin/alice")
+
+
+def test_a_change_of_a_profile_keeps_the_rest_of_its_root_disk(start_cluster) -> None:
+    start_cluster("--hosts 1")
+
+    def disks_after(options: str) -> list[str]:
+        disks = pvc(f"profile modify web {options}")["spec"]["vm"]["disks"]
+        return [f"{disk.get('image') or disk['volume']}:{int(disk.get('createBytes', 0)) >> 30}" for disk in disks]
+
+    pvc("profile add web --image old --size 20G")
+    assert disks_after("--disk ${name}-data:10G") == ["old:20", "${name}-data:10"]
+    assert disks_after("--image new --cdrom first") == ["new:20", "${name}-data:10", "first:0"]
+    assert disks_after("--size 40G --cdrom second") == ["new:40", "${name}-data:10", "second:0"]

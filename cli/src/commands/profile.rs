@@ -1,11 +1,12 @@
 //! `pvc profile`.
 
 use pvc_proto::v1::{
-    CreateProfileRequest, DeleteProfileRequest, GetProfileRequest, ListProfilesRequest, Profile, ProfileSpec,
-    UpdateProfileRequest, VmSpec, WatchProfilesRequest,
+    CreateProfileRequest, DeleteProfileRequest, Disk, GetProfileRequest, ListProfilesRequest, Profile,
+    ProfileSpec, UpdateProfileRequest, VmSpec, WatchProfilesRequest,
 };
 use serde_json::Value as Json;
 
+use crate::args::guest::GuestFlags;
 use crate::args::profile::{ProfileCommand, ProfileList, Settings};
 use crate::call::request_id;
 use crate::context::Context;
@@ -93,16 +94,42 @@ fn put_into(
         }
     }
     let vm: &mut VmSpec = profile.vm.get_or_insert_default();
-    if settings.guest.image.is_some() {
-        vm.disks.retain(|disk| disk.volume != spec::guest::root_volume(NAME));
+    let mut guest = settings.guest.clone();
+    if !guest.cdrom.is_empty() {
+        vm.disks.retain(|disk| !disk.cdrom);
     }
+    let old_root = vm.disks.iter().find(|disk| is_root(disk) && !disk.image.is_empty()).cloned();
     spec::flags::apply(&settings.spec, vm)?;
-    if let Some(cloud_init) = vm.cloud_init.as_mut().filter(|_| !settings.guest.ssh_key.is_empty()) {
+    if !vm.disks.iter().any(is_root) {
+        vm.disks = old_root.into_iter().chain(std::mem::take(&mut vm.disks)).collect();
+    }
+    change_root(&mut guest, &mut vm.disks);
+    if let Some(cloud_init) = vm.cloud_init.as_mut().filter(|_| !guest.ssh_key.is_empty()) {
         cloud_init.ssh_keys.clear();
     }
-    spec::guest::require_image(&settings.guest)?;
-    spec::guest::apply(cx, NAME, &settings.guest, vm)?;
+    spec::guest::require_image(&guest)?;
+    spec::guest::apply(cx, NAME, &guest, vm)?;
     Ok(profile)
+}
+
+fn is_root(disk: &Disk) -> bool {
+    disk.volume == spec::guest::root_volume(NAME)
+}
+
+/// If there is a root disk from an image, takes the options for it out of `guest`, and applies them.
+fn change_root(guest: &mut GuestFlags, disks: &mut Vec<Disk>) {
+    if guest.image.is_some() {
+        disks.retain(|disk| !is_root(disk) || !disk.image.is_empty());
+    }
+    let Some(root) = disks.iter_mut().find(|disk| is_root(disk) && !disk.image.is_empty()) else { return };
+    if let Some(image) = guest.image.take() {
+        root.image = image;
+        root.image_snapshot.clear();
+    }
+    if let Some(pool) = guest.pool.take() {
+        root.pool = pool;
+    }
+    root.create_bytes = guest.size.take().unwrap_or(root.create_bytes);
 }
 
 pub(super) async fn get(cx: &mut Context<'_>, name: &str) -> Result<Profile, Failure> {
