@@ -76,3 +76,11 @@ def test_a_change_of_a_profile_keeps_the_rest_of_its_root_disk(start_cluster) ->
     assert disks_after("--disk ${name}-data:10G") == ["old:20", "${name}-data:10"]
     assert disks_after("--image new --cdrom first") == ["new:20", "${name}-data:10", "first:0"]
     assert disks_after("--size 40G --cdrom second") == ["new:40", "${name}-data:10", "second:0"]
+
+
+def test_a_removal_is_not_said_to_wait_for_a_restart(start_cluster) -> None:
+    start_cluster("--hosts 1")
+    pvc("network add 7 -d lan -n lan.test -i 10.7.0.0/24")
+    pvc("vm create web1 --vcpus 1 --memory 32M --disk root:8M --disk data:8M --nic network=lan --start")
+    assert "next start" in pvc("vm modify web1 --vcpus 2", text=True)
+    assert "next start" not in pvc("vm disk remove web1 data", text=True) + pvc("vm network remove web1 lan", text=True)

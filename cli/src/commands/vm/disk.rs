@@ -91,7 +91,9 @@ async fn change(cx: &mut Context<'_>, request: UpdateVmRequest, sentence: String
         }
         follow::succeeded(cx, task).await?;
     }
-    cx.done(&vm, name, sentence + &when(name, &vm))
+    // A removal never waits for a restart.
+    let pending = if request.remove_disks.is_empty() { when(name, &vm) } else { String::new() };
+    cx.done(&vm, name, sentence + &pending)
 }
 
 /// A disk with a size is blank only if no volume had its name. `vm` is the answer to the change that has added `disks`.

@@ -283,10 +283,10 @@ fn changed(name: &str, vm: &Vm) -> String {
     format!("vm/{name} changed{}", when(name, vm))
 }
 
-/// Says when a change takes effect. Empty if it takes effect immediately.
+/// Says that changes wait for a restart. They may be earlier ones, so it does not say which. Empty: none waits.
 pub(in crate::commands) fn when(name: &str, vm: &Vm) -> String {
     if vm.status.as_ref().is_some_and(|status| status.restart_pending) {
-        format!("; it takes effect at its next start (pvc vm restart {name})")
+        format!("; some of its settings wait for its next start (pvc vm restart {name})")
     } else {
         String::new()
     }

@@ -30,7 +30,7 @@ pub async fn run(cx: &mut Context<'_>, command: NetworkCommand) -> Result<(), Fa
                 ..UpdateVmRequest::default()
             };
             let reply = update(cx, &vm, request).await?;
-            cx.done(&reply, &mac, format!("vm/{vm}: NIC {mac} removed{}", when(&vm, &reply)))
+            cx.done(&reply, &mac, format!("vm/{vm}: NIC {mac} removed"))
         }
     }
 }
