@@ -121,6 +121,7 @@ def test_accesses_and_refusals(api: Api) -> None:
     (download,) = audit("--who alice --about volume/disk --since 10m")
     assert (download["kind"], download["address"]) == ("AUDIT_KIND_ACCESS", api.hosts.outside_address()), download
     assert audit("--who alice --kind refusal")[0]["summary"] == "DeleteUser user/alice"
+    refused(f"{api.login} user list", "ask an admin: pvc user modify")
     refused(f"{api.login} network acl remove lan missing", "must-exist")
     for network in ("lan", "7"):
         assert [entry["summary"] for entry in audit(f"--about network/{network} --kind refusal")] == ["RemoveAclRule network/7"]

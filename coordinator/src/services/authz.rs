@@ -7,6 +7,7 @@
 
 use pvc_identity::{ApiToken, Identity, PeerIdentity};
 use pvc_model::node::NodeRole;
+use pvc_model::provider::IDENTITY_PREFIX;
 use pvc_model::token::{Token, TokenKind};
 use pvc_model::{Name, Node, Role, Timestamp, World};
 use pvc_proto::Method;
@@ -78,6 +79,10 @@ pub fn admit(context: AuthContext<'_>, path: &str, credentials: &Credentials<'_>
             let detail = format!("{short} needs the role {}; it has {}", needed.as_str(), role.as_str());
             let help = match needed {
                 Role::Node => "only a node's own daemon may call it",
+                _ if caller.identity.starts_with("user/") => "ask an admin: pvc user modify NAME --role ROLE",
+                _ if caller.identity.starts_with(IDENTITY_PREFIX) => {
+                    "ask an admin to give your group that role"
+                }
                 Role::Viewer | Role::Operator | Role::Admin => {
                     "ask an admin: pvc token create NAME --role ROLE"
                 }

@@ -118,7 +118,7 @@ fn check_room(world: &World, name: &Name, subject: &str) -> Result<(), Rejection
             subject,
             "a notifier of that name exists",
         );
-        return Err(taken.help(format!("pvc notify remove {name}")));
+        return Err(taken.help("choose another name, or see `pvc notify list`"));
     }
     if world.notifiers.len() >= NOTIFIERS_MAX {
         let detail = format!("a cluster has at most {NOTIFIERS_MAX} notifiers");
