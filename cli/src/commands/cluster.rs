@@ -182,7 +182,8 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
         }
         ClusterCommand::Fault(FaultCommand::Ack { names }) => {
             for fault in names {
-                ack(cx, fault).await?;
+                // Messages name it with its kind.
+                ack(cx, fault.strip_prefix("fault/").unwrap_or(&fault).to_owned()).await?;
             }
             Ok(())
         }
