@@ -66,8 +66,12 @@ pub(in crate::command) fn check(world: &World, vm: &Vm, disk: &Disk) -> Result<(
     match world.users_of_volume(&disk.volume).find(other) {
         Some(user) => {
             let detail = format!("volume {} is a disk of vm/{user}", disk.volume);
-            Err(Rejection::precondition("volume-one-user", subject, detail)
-                .help("clone it: pvc storage volume clone"))
+            let help = if disk.create_bytes > 0 || disk.image.is_some() {
+                "give the new disk another name, or that volume: pvc storage volume rename"
+            } else {
+                "clone it: pvc storage volume clone"
+            };
+            Err(Rejection::precondition("volume-one-user", subject, detail).help(help))
         }
         None => Ok(()),
     }
