@@ -121,7 +121,7 @@ impl Stages<'_> {
                     .map(|_| None);
             }
             Some(older) => format!("The next older backup is {}", described(older)),
-            None => format!("No older backup is intact. {SALVAGE}"),
+            None => format!("No older backup from the same cluster is intact. {SALVAGE}"),
         };
         Ok(Some(BackupOutcome::Failed(format!("backup {}: {cause}. {advice}", described(backup)))))
     }
