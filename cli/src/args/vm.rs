@@ -343,7 +343,7 @@ pub struct VmList {
     /// Regular expression to search for in the names
     pub limit: Option<String>,
     /// Show only VMs on this node
-    #[arg(short = 't', long, value_name = "NODE")]
+    #[arg(short = 't', long, value_name = "NODE", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub node: Option<String>,
     /// Show only VMs in this state
     #[arg(short, long, value_enum)]

@@ -57,6 +57,7 @@ async fn an_empty_value_selects_no_other_data_and_no_other_node() {
         "cluster restore --from vault --yes --at=",
         "cluster restore --from vault --yes --state=",
         "token join --node=",
+        "vm list --node=",
         "node primary ",
         "node secondary ",
     ] {
