@@ -168,7 +168,7 @@ fn summary(world: &World, method: &Method, head: &[u8]) -> String {
             .trim_end_matches("Service")
             .to_ascii_lowercase();
         let named = |(field, _): &(&str, u32)| {
-            Some(format!(" {}", object(world, if *field == "name" { &kind } else { *field }, &value(field)?)))
+            Some(format!(" {}", object(world, if *field == "name" { &kind } else { field }, &value(field)?)))
         };
         return method.name.to_owned() + &method.named_by.iter().filter_map(named).collect::<String>();
     };

@@ -72,12 +72,14 @@ fn key_with(map: &Value, attribute: &str, value: &str) -> Option<String> {
     entries(map).find(has_it).map(|(key, _)| key.clone())
 }
 
+type KeyRule<'r> = &'r dyn Fn(&Disk) -> Option<String>;
+
 /// No two disks have the same key: one would hide the other, and get its `delete_with_vm`.
 fn keyed_disks(vm: &Vm, state: &Value) -> Vec<Keyed<Disk>> {
     let known = &state["disks"];
     let prefix = format!("{}-", vm.meta.clone().unwrap_or_default().name);
     let disks = vm.spec.clone().unwrap_or_default().disks;
-    let rules: [&dyn Fn(&Disk) -> Option<String>; 4] = [
+    let rules: [KeyRule<'_>; 4] = [
         &|disk: &Disk| key_with(known, "volume", &disk.volume),
         &|disk: &Disk| key_with(known, "serial", &disk.serial),
         &|disk: &Disk| disk.volume.strip_prefix(&prefix).map(str::to_owned),
