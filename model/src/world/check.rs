@@ -24,6 +24,12 @@ pub enum Violation {
         vm: Name,
         volume: Name,
     },
+    /// No node has all its local disks, so the VM can't start.
+    DisksApart {
+        vm: Name,
+        first: Name,
+        second: Name,
+    },
     SourceMissing {
         copy: Name,
         source: Name,
@@ -54,6 +60,9 @@ impl fmt::Display for Violation {
             Violation::DiskFailed { vm, volume } => {
                 write!(f, "disk {volume} of vm/{vm} could not be created")
             }
+            Violation::DisksApart { vm, first, second } => {
+                write!(f, "the local disks {first} and {second} of vm/{vm} are on different nodes")
+            }
             Violation::SourceMissing { copy, source } => {
                 write!(f, "volume/{copy} is copied from volume/{source}, which does not exist")
             }
@@ -83,6 +92,7 @@ impl World {
         }
         for vm in self.vms.values() {
             self.check_disks(vm, &mut found);
+            found.extend(self.check_local_disks(vm));
             let disk_move = vm.disk_move.as_ref().map(|disk_move| &disk_move.task);
             for task in vm.task.iter().chain(disk_move) {
                 self.check_task(task, || vm.subject(), &mut found);
@@ -129,6 +139,17 @@ impl World {
                 _ => {}
             }
         }
+    }
+
+    fn check_local_disks(&self, vm: &Vm) -> Option<Violation> {
+        let mut local = self.local_volumes(vm);
+        let first = local.next()?;
+        let second = local.find(|other| other.spec.node != first.spec.node)?;
+        Some(Violation::DisksApart {
+            vm: vm.meta.name.clone(),
+            first: first.meta.name.clone(),
+            second: second.meta.name.clone(),
+        })
     }
 
     fn check_source(&self, copy: &Volume, found: &mut Vec<Violation>) {

@@ -1,4 +1,5 @@
-//! Raises a fault for VMs with a disk that does not exist, as earlier releases have left them, or that their guests were not found with.
+//! Raises a fault for VMs with a disk that does not exist or is on another node than the rest, as earlier releases have left them, or
+//! that their guests were not found with.
 
 use std::time::Duration;
 
@@ -27,7 +28,9 @@ impl Controller for Consistency {
         let mut causes = Vec::new();
         for violation in world.check() {
             match &violation {
-                Violation::DiskMissing { vm, .. } | Violation::DiskFailed { vm, .. } => {
+                Violation::DiskMissing { vm, .. }
+                | Violation::DiskFailed { vm, .. }
+                | Violation::DisksApart { vm, .. } => {
                     vms.push(format!("vm/{vm}"));
                     causes.push(violation.to_string());
                 }

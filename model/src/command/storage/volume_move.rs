@@ -14,11 +14,13 @@ use super::volume_checks::{
 use crate::Revision;
 use crate::change::{Changes, Collection};
 use crate::command::draft::{Draft, check_revision};
+use crate::command::vm::disks::check_local;
 use crate::context::Context;
 use crate::feature;
 use crate::name::Name;
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
+use crate::vm::Vm;
 use crate::volume::{CloneSource, Volume, VolumePhase, VolumeSpec};
 use crate::world::World;
 
@@ -67,14 +69,20 @@ pub(in crate::command) fn request(
     let user = world.volume_user(name).and_then(|user| world.vms.get(user));
     let mut disks = user.iter().flat_map(|user| &user.spec.disks).filter(|disk| disk.volume == *name);
     disks.try_for_each(|disk| check_cache(world, disk, pool))?;
-    let node = user.filter(|_| world.is_local_pool(pool)).and_then(|user| {
-        let beside = world.volumes_of(user).find_map(|disk| world.nodes_of_data(disk).next());
-        beside.or_else(|| Some(&user.placement.as_ref()?.node)).cloned()
-    });
+    // An image can be a disk of several VMs.
+    let tied: Vec<&Arc<Vm>> = world
+        .users_of_volume(name)
+        .filter_map(|user| world.vms.get(user))
+        .filter(|_| world.is_local_pool(pool))
+        .collect();
+    let beside =
+        tied.iter().flat_map(|user| world.volumes_of(user)).find_map(|disk| world.nodes_of_data(disk).next());
+    let node = beside.or_else(|| Some(&tied.first()?.placement.as_ref()?.node)).cloned();
     // LVM rounds sizes up, and QEMU mirrors a disk only to one of the same size.
     let size_bytes = old.spec.size_bytes.max(old.status.size_bytes);
     let spec = VolumeSpec { clone_of, node, ..VolumeSpec::new(pool.clone(), size_bytes) };
     begin_copy(&mut draft, &task, old, &copy, &spec)?;
+    tied.iter().try_for_each(|user| check_local(&draft.world, user))?;
     if awaits_deletion(&draft.world, &draft.world.volumes[&copy]) {
         return Err(Rejection::precondition(
             "volume-busy",

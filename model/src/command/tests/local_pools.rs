@@ -2,6 +2,7 @@
 
 use super::saved_vms::{begin, settle};
 use crate::Uid;
+use crate::change::Object;
 use crate::command::Command::{self, *};
 use crate::command::MigrationEvent::{Absent, Arrived, Failed, Ready};
 use crate::command::SpecPatch;
@@ -11,8 +12,11 @@ use crate::pool::{PoolKind, PoolSpec};
 use crate::storage::PoolState;
 use crate::task::TaskState;
 use crate::testing::{Cluster, disk, name, spec};
-use crate::vm::{Disk, DiskCache, Firmware, MigrationMethod, MigrationPhase, ObservedPhase, Power, VmSpec};
+use crate::vm::{
+    Disk, DiskBus, DiskCache, Firmware, MigrationMethod, MigrationPhase, ObservedPhase, Power, VmSpec,
+};
 use crate::volume::VolumeSpec;
+use crate::world::Violation;
 
 const GIB: u64 = 1 << 30;
 
@@ -376,6 +380,50 @@ fn a_disk_that_moves_to_a_local_pool_already_ties_its_vm_to_that_node() {
     c.ok(attach(Disk { pool: Some(name("fast")), ..disk("new", GIB) }));
     c.work_volumes();
     assert_eq!(c.world.volumes[&name("new")].spec.node, c.world.volumes[&name("root")].spec.node);
+}
+
+/// VMs "a" and "b" are off. Each has a local disk on another node, and both have the shared image "iso".
+fn with_shared_image() -> Cluster {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    c.ok(pool(PoolKind::LocalDirectory, "fast"));
+    c.ok(pool(PoolKind::Directory, "slow"));
+    c.ok(CreateVolume {
+        name: name("iso"),
+        spec: VolumeSpec { image: true, ..VolumeSpec::new(name("slow"), GIB) },
+    });
+    for (vm, node) in [("a", "hv1"), ("b", "hv2")] {
+        let local = VolumeSpec { node: Some(name(node)), ..VolumeSpec::new(name("fast"), GIB) };
+        c.ok(CreateVolume { name: name(vm), spec: local });
+        c.work_volumes();
+        let iso = Disk { cdrom: true, read_only: true, bus: DiskBus::Sata, ..disk("iso", 0) };
+        c.ok(CreateVm { name: name(vm), spec: VmSpec { disks: vec![disk(vm, 0), iso], ..spec() } });
+    }
+    c
+}
+
+#[test]
+fn an_image_does_not_move_to_a_node_on_which_one_of_its_vms_can_not_run() {
+    let mut c = with_shared_image();
+    assert_eq!(
+        c.rule(MoveVolume { name: name("iso"), pool: name("fast"), expected_revision: 0 }),
+        "volume-on-node"
+    );
+}
+
+#[test]
+fn local_disks_that_an_earlier_release_has_left_on_two_nodes_are_found() {
+    let mut c = with_shared_image();
+    let mut vm = c.vm("a");
+    vm.spec.disks.push(disk("b", 0));
+    c.put(Object::Vm(vm));
+    assert_eq!(
+        c.world.check(),
+        [Violation::DisksApart { vm: name("a"), first: name("a"), second: name("b") }]
+    );
+    let patch =
+        SpecPatch { spec: Some(VmSpec { disks: vec![disk("a", 0)], ..spec() }), ..SpecPatch::default() };
+    c.ok(UpdateVm { name: name("a"), patch: Box::new(patch), expected_revision: 0 });
+    assert_eq!(c.world.check(), []);
 }
 
 #[test]

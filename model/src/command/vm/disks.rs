@@ -321,7 +321,7 @@ fn node_for(world: &World, vm: &Vm) -> Result<Name, Rejection> {
 }
 
 /// All local volumes of a VM are on one node, and it runs there.
-fn check_local(world: &World, vm: &Vm) -> Result<(), Rejection> {
+pub(in crate::command) fn check_local(world: &World, vm: &Vm) -> Result<(), Rejection> {
     let refuse = |detail: String| Err(Rejection::precondition("volume-on-node", vm.subject(), detail));
     let mut place = vm.runs_on();
     for volume in world.volumes_of(vm) {
