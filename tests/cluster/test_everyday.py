@@ -76,6 +76,8 @@ def test_a_change_of_a_profile_keeps_the_rest_of_its_root_disk(start_cluster) ->
     assert disks_after("--disk ${name}-data:10G") == ["old:20", "${name}-data:10"]
     assert disks_after("--image new --cdrom first") == ["new:20", "${name}-data:10", "first:0"]
     assert disks_after("--size 40G --cdrom second") == ["new:40", "${name}-data:10", "second:0"]
+    assert disks_after("--disk ${name}-root:50G") == ["new:50", "${name}-data:10", "second:0"]
+    assert disks_after("--disk ${name}-os,image=other") == ["other:0"]
 
 
 def test_a_removal_is_not_said_to_wait_for_a_restart(start_cluster) -> None:

@@ -16,7 +16,8 @@ pub enum ProfileCommand {
     Add(Box<Settings>),
     /// Change a profile. VMs that were made with it stay as they are
     ///
-    /// Each option replaces the old value, and --file replaces everything.
+    /// Each option replaces the old value, and --file replaces everything. --disk keeps a root disk from an image, unless
+    /// its first disk has an image too.
     Modify(Box<Settings>),
     /// List profiles
     List(ProfileList),

@@ -1,5 +1,6 @@
 //! `pvc profile`.
 
+use pvc_proto::convert::keep_root_disk;
 use pvc_proto::v1::{
     CreateProfileRequest, DeleteProfileRequest, Disk, GetProfileRequest, ListProfilesRequest, Profile,
     ProfileSpec, UpdateProfileRequest, VmSpec, WatchProfilesRequest,
@@ -98,11 +99,9 @@ fn put_into(
     if !guest.cdrom.is_empty() {
         vm.disks.retain(|disk| !disk.cdrom);
     }
-    let old_root = vm.disks.iter().find(|disk| is_root(disk) && !disk.image.is_empty()).cloned();
+    let old_disks = vm.disks.clone();
     spec::flags::apply(&settings.spec, vm)?;
-    if !vm.disks.iter().any(is_root) {
-        vm.disks = old_root.into_iter().chain(std::mem::take(&mut vm.disks)).collect();
-    }
+    keep_root_disk(NAME, &old_disks, &mut vm.disks);
     change_root(&mut guest, &mut vm.disks);
     if let Some(cloud_init) = vm.cloud_init.as_mut().filter(|_| !guest.ssh_key.is_empty()) {
         cloud_init.ssh_keys.clear();

@@ -97,7 +97,7 @@ pub use planning::{connection, connectivity, fit_plan};
 pub use pool::pool_spec;
 pub use primary::{floating_patch, primary_report, primary_role, wire_primary_role};
 pub use profile::profile_spec;
-pub use profile_merge::with_profiles;
+pub use profile_merge::{keep_root_disk, with_profiles};
 pub use provider::provider_spec;
 pub use refuse::{FieldPath, wire_name, wire_time};
 pub use report::{counted_guest, vm_report, volume_report};

@@ -48,7 +48,7 @@ pub fn with_profiles(
 }
 
 fn overridden(vm: &Name, base: &v1::VmSpec, mut over: v1::VmSpec) -> Result<v1::VmSpec, prost::DecodeError> {
-    keep_root_disk(vm, &base.disks, &mut over.disks);
+    keep_root_disk(vm.as_str(), &base.disks, &mut over.disks);
     let mut merged = base.reflected();
     put_over(&mut merged, &over.reflected());
     merged.transcode_to()
@@ -57,7 +57,7 @@ fn overridden(vm: &Name, base: &v1::VmSpec, mut over: v1::VmSpec) -> Result<v1::
 /// A list of disks replaces an earlier one, except for its root disk: a first disk that is made from an image. The
 /// later list replaces that one only by beginning with an image too, or by attaching an existing volume of its name. A
 /// disk of its name with a size or a pool changes it.
-fn keep_root_disk(vm: &Name, earlier: &[v1::Disk], later: &mut Vec<v1::Disk>) {
+pub fn keep_root_disk(vm: &str, earlier: &[v1::Disk], later: &mut Vec<v1::Disk>) {
     let Some(root) = earlier.first().filter(|disk| !disk.image.is_empty()) else { return };
     if later.first().is_none_or(|disk| !disk.image.is_empty()) {
         return;
