@@ -139,15 +139,19 @@ impl Notifier {
         news
     }
 
+    /// Counts the closed incidents below its severity as announced, so that a lower one does not make them news.
+    pub(crate) fn pass_over_unwanted_incidents(&mut self, world: &World) {
+        for (name, incident) in &world.incidents {
+            if incident.closed && incident.severity() < self.spec.severity {
+                self.status.incidents.entry(name.clone()).or_insert(stage(incident));
+            }
+        }
+    }
+
     fn add_incidents(&self, world: &World, news: &mut News) {
         for (name, incident) in &world.incidents {
             let (announced, stage) = (self.status.incidents.get(name).copied(), stage(incident));
-            // Before its last change, it may have left warnings out.
-            let wanted_since = match incident.severity() {
-                Severity::Warning => self.meta.updated,
-                Severity::Critical => self.meta.created,
-            };
-            let is_old = incident.closed && incident.meta.updated <= wanted_since;
+            let is_old = incident.closed && incident.meta.updated <= self.meta.created;
             // The node is back, and the message about its end follows at once.
             let is_ending = announced.is_some() && incident.ended.is_some() && !incident.closed;
             if announced >= Some(stage)

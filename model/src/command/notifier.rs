@@ -73,6 +73,9 @@ pub(super) fn decide(
             check_update(old, spec, old_secrets)?;
             draft.changes.summary = format!("modify {subject}");
             new.meta.updated = now;
+            if spec.severity < old.spec.severity {
+                new.pass_over_unwanted_incidents(world);
+            }
             draft.put(Object::Notifier(Notifier { spec: spec.clone(), secrets: secrets.clone(), ..new }));
             return Ok(draft.finish_replying(Collection::Notifiers, name));
         }

@@ -109,9 +109,7 @@ fn a_lower_severity_sends_no_past_incidents() {
         after(&mut cluster, 1);
         boot(&mut cluster, "first");
         assert_eq!(after(&mut cluster, 10).severity(), Severity::Warning);
-        if changes_later {
-            set_severity(&mut cluster, Severity::Warning);
-        }
+        set_severity(&mut cluster, Severity::Warning);
         assert_eq!(message(&mut cluster).is_empty(), changes_later);
     }
 }
