@@ -279,7 +279,8 @@ async fn start_of_outage(shared: &Shared, notifier: &Notifier, announced: Option
         outage.seen_for >= NO_QUORUM_AFTER - REJOIN_TIMEOUT && announced != Some(outage.since)
     })?;
     // A host that was cut off reaches the server again before it has found the others, which may have kept their quorum.
-    if !shared.outside.connects(&notifier.spec.server, &notifier.spec.proxy).await {
+    let proxy = if notifier.spec.kind == NotifierKind::Mail { "" } else { &notifier.spec.proxy };
+    if !shared.outside.connects(&notifier.spec.server, proxy).await {
         return None;
     }
     sleep(REJOIN_TIMEOUT).await;
