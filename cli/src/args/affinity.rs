@@ -80,7 +80,7 @@ pub struct RuleList {
     /// Regular expression to search for in the names
     pub limit: Option<String>,
     /// Show only rules that apply to this VM
-    #[arg(long, value_name = "VM")]
+    #[arg(long, value_name = "VM", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub vm: Option<String>,
     #[command(flatten)]
     pub watch: Watch,

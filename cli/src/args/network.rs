@@ -184,7 +184,7 @@ pub struct NetworkList {
     /// Regular expression to search for in the numbers and descriptions
     pub limit: Option<String>,
     /// Show only networks in which this VM has a NIC
-    #[arg(long, value_name = "VM")]
+    #[arg(long, value_name = "VM", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub vm: Option<String>,
     /// Include reservations and rules, for -o json and yaml
     #[arg(long)]

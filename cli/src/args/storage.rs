@@ -324,7 +324,7 @@ pub struct VolumeList {
     /// Regular expression to search for in the names
     pub limit: Option<String>,
     /// Show only volumes in this pool
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub pool: Option<String>,
     #[command(flatten)]
     pub watch: Watch,

@@ -58,6 +58,9 @@ async fn an_empty_value_selects_no_other_data_and_no_other_node() {
         "cluster restore --from vault --yes --state=",
         "token join --node=",
         "vm list --node=",
+        "storage volume list --pool=",
+        "network list --vm=",
+        "affinity list --vm=",
         "node primary ",
         "node secondary ",
     ] {
