@@ -74,6 +74,7 @@ fn a_prune_that_is_killed_loses_nothing() {
     let unpruned = vault.path().with_file_name("unpruned");
     copy_tree(&vault.path(), &unpruned);
 
+    assert!(!vault.kill_before(CHANGES + 1, Work::Prune(JobMark {})), "it makes more changes");
     // Each change is interrupted once. At last, each prune meets what the killed ones before it have left.
     let singles = (1..=CHANGES).map(|change| vec![change]);
     for kills in singles.chain([vec![2, 2, 2, 1, 3, 1, 2, 1]]) {
