@@ -313,4 +313,10 @@ def test_no_vm_is_destroyed_for_a_successor_that_the_cluster_refuses(start_clust
         tofu.edit(old, new)
         tofu.refuses("plan", reason)
         tofu.edit(new, old)
+    later = 'disks = { later = { volume = "later" },'
+    tofu.edit('"32M"', '"4T"')
+    tofu.edit("disks = {", later)
+    tofu.refuses("plan", "fits-a-node")
+    tofu.edit(later, "disks = {")
+    tofu.edit('"4T"', '"32M"')
     assert "forces replacement" in tofu.apply()

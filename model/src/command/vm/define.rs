@@ -491,6 +491,9 @@ fn check_spec(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), Reject
         let detail = format!("its home {home} is not among the nodes that it may run on");
         return Err(Rejection::invalid("home-in-node-limit", subject, detail));
     }
+    // These come first: whoever checks a spec ahead may still be about to create its volumes and networks.
+    hardware::check(world, old, vm)?;
+    plan::check_fits_some_node(world, &subject, spec)?;
     let mut volumes = BTreeSet::new();
     for disk in &spec.disks {
         if !volumes.insert(&disk.volume) {
@@ -500,9 +503,7 @@ fn check_spec(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), Reject
         disks::check(world, vm, disk)?;
     }
     nic::check(world, vm)?;
-    hardware::check(world, old, vm)?;
-    identity::check(world, old, vm)?;
-    plan::check_fits_some_node(world, &subject, spec)
+    identity::check(world, old, vm)
 }
 
 pub(in crate::command) fn refuse_taken(world: &World, name: &Name) -> Result<(), Rejection> {
