@@ -90,7 +90,12 @@ fn end_maintenance(world: &World) -> Option<Command> {
     let node = world.nodes.values().find(|node| {
         node.spec.maintenance && node.is_reachable() && is_over(node) && !is_left_to_its_turn(world, node)
     })?;
-    Some(Command::ReadyNode { node: node.meta.name.clone(), no_return: true })
+    let mut tasks = world.running_tasks_of(node.meta.uid);
+    let flush = tasks.find(|task| matches!(task.kind, TaskKind::NodeFlush { .. }));
+    Some(match flush.filter(|_| node_in_turn(world) != Some(&node.meta.name)) {
+        Some(flush) => Command::CancelTask { name: flush.meta.name.clone() },
+        None => Command::ReadyNode { node: node.meta.name.clone(), no_return: true },
+    })
 }
 
 /// A test, an upgrade or a change of layouts ends the maintenance by itself. But it waits for the other nodes, which may need this
