@@ -80,7 +80,7 @@ def test_an_untrusted_mail_server_is_refused(site: Site) -> None:
     refused("notify test untrusted", "certificate")
 
 
-def test_a_change_of_a_mail_notifier_says_what_it_leaves(site: Site) -> None:
+def test_a_mail_notifier_gets_no_proxy(site: Site) -> None:
     refused(f"notify modify ops --proxy {site.hook.url}", "is not used for mail")
     done = subprocess.run(["pvc", "notify", "modify", "ops", "--mail", "new@example.org"], capture_output=True, text=True, check=True)
     assert "the sender is still ops@example.org" in done.stderr
