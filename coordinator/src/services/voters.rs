@@ -173,7 +173,7 @@ async fn successor(store: &Store, world: &World, to: Option<&Arc<Node>>) -> Resu
         let status = store.status().borrow().clone();
         let chosen = match to {
             Some(node) => id_of(node, &status),
-            None => furthest(store, world),
+            None => any_successor(store, world),
         };
         let mut others = status.members.iter().filter(|m| m.voter && m.member.id != status.id);
         if chosen.is_ok() || Instant::now() >= until || others.all(|m| m.silent_for.is_some()) {
@@ -202,7 +202,7 @@ fn id_of(node: &Node, status: &StoreStatus) -> Result<MemberId, Status> {
     }
 }
 
-fn furthest(store: &Store, world: &World) -> Result<MemberId, Status> {
+fn any_successor(store: &Store, world: &World) -> Result<MemberId, Status> {
     any_next_leader(store, world).ok_or_else(|| {
         let detail = "no other voter answers, so nobody can take over";
         refuse(Rejection::precondition("leader-answers", "cluster", detail).help("see `pvc cluster status`"))
