@@ -491,7 +491,7 @@ fn check_spec(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), Reject
         let detail = format!("its home {home} is not among the nodes that it may run on");
         return Err(Rejection::invalid("home-in-node-limit", subject, detail));
     }
-    // These come first: whoever checks a spec ahead may still be about to create its volumes and networks.
+    // A dry run reports only the first error. A missing volume or network must not hide these, since the caller may create it later.
     hardware::check(world, old, vm)?;
     plan::check_fits_some_node(world, &subject, spec)?;
     let mut volumes = BTreeSet::new();
