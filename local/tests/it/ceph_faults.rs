@@ -9,7 +9,7 @@ use crate::bench::{Bench, eventually, nothing_is_left};
 use crate::writer::{HOSTS, SOON, Writer};
 
 #[tokio::test]
-#[ignore = "it needs the whole machine for more than half an hour"]
+#[ignore = "it needs the whole machine for about half an hour"]
 async fn guests_lose_no_write_whatever_fails() {
     let bench = &Bench::new();
     bench.local(&["up", "--ceph"]).await;
