@@ -54,6 +54,13 @@ impl Retention {
     }
 }
 
+#[derive(Debug)]
+pub enum Retained {
+    Locked,
+    /// The server works, and may lock other files.
+    Refused(Error),
+}
+
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Version {
@@ -95,14 +102,17 @@ impl Bucket {
         })
     }
 
+    fn get(&self, action: &'static str, target: &str, absent: &[u16]) -> Result<Option<Bytes>> {
+        self.request(target, String::new(), absent).map_err(|cause| failed(action, &self.url, &*cause))
+    }
+
     /// A request with a body is a PUT. None: the answer has one of the statuses in `absent`.
     fn request(
         &self,
-        action: &'static str,
         target: &str,
         body: String,
         absent: &[u16],
-    ) -> Result<Option<Bytes>> {
+    ) -> std::result::Result<Option<Bytes>, Cause> {
         let url = format!("{}{target}", self.url);
         let send = async || -> std::result::Result<Option<Bytes>, Cause> {
             let mut request = HttpRequest::new(body.clone().into());
@@ -136,7 +146,7 @@ impl Bucket {
                     std::thread::sleep(pause);
                     pause *= 2;
                 }
-                answer => return answer.map_err(|cause| failed(action, &self.url, &*cause)),
+                answer => return answer,
             }
         }
     }
@@ -147,7 +157,7 @@ impl Bucket {
         target: &str,
         absent: &[u16],
     ) -> Result<T> {
-        let Some(text) = self.request(action, target, String::new(), absent)? else {
+        let Some(text) = self.get(action, target, absent)? else {
             return Ok(T::default());
         };
         quick_xml::de::from_reader(&text[..]).map_err(|error| failed(action, &self.url, &error))
@@ -171,7 +181,7 @@ impl Bucket {
     }
 
     /// A file that is locked for longer stays as it is.
-    pub fn retain(&self, path: &str, mode: &str, until: Timestamp) -> Result<()> {
+    pub fn retain(&self, path: &str, mode: &str, until: Timestamp) -> Result<Retained> {
         #[derive(Default, Deserialize)]
         #[serde(default, rename_all = "PascalCase")]
         struct Lock {
@@ -183,12 +193,16 @@ impl Bucket {
              <RetainUntilDate>{until:.0}</RetainUntilDate></Retention>",
             escaped(mode)
         );
-        self.request(action, &target, body, &[]).map(drop).or_else(|error| {
-            let is_locked = self
-                .document::<Lock>(action, &target, &[])
-                .is_ok_and(|lock| lock.retain_until_date >= Some(until));
-            if is_locked { Ok(()) } else { Err(error) }
-        })
+        let Err(cause) = self.request(&target, body, &[]) else { return Ok(Retained::Locked) };
+        let lock = self.document::<Lock>(action, &target, &[]);
+        let error = failed(action, &self.url, &*cause);
+        if lock.is_ok_and(|lock| lock.retain_until_date >= Some(until)) {
+            Ok(Retained::Locked)
+        } else if cause.is::<Refusal>() {
+            Ok(Retained::Refused(error))
+        } else {
+            Err(error)
+        }
     }
 
     /// All versions whose paths begin like this, sorted by path and then newest first. Deletions are left out.
@@ -222,7 +236,7 @@ impl Bucket {
 
     pub fn read(&self, version: &Version) -> Result<Option<Bytes>> {
         let target = format!("/{}{}?versionId={}", self.prefix, version.key, escaped(&version.version_id));
-        self.request("read an old version in", &target, String::new(), &[NOT_FOUND])
+        self.get("read an old version in", &target, &[NOT_FOUND])
     }
 }
 
@@ -233,21 +247,22 @@ mod tests {
     use super::*;
     use crate::fake_s3::{self, Response};
 
-    fn retain(answer: fn(&str) -> Response) -> Result<()> {
+    fn assert_locks(answer: fn(&str) -> Response) {
         let store = fake_s3::store(Duration::from_secs(300), answer);
-        store.bucket()?.retain("config", "COMPLIANCE", Timestamp::UNIX_EPOCH)
+        let retained = store.bucket().unwrap().retain("config", "COMPLIANCE", Timestamp::UNIX_EPOCH);
+        assert!(matches!(retained, Ok(Retained::Locked)), "{retained:?}");
     }
 
     #[test]
     fn a_busy_server_is_asked_again() {
         static REQUESTS: AtomicU32 = AtomicU32::new(0);
-        retain(|_| Response::empty(if REQUESTS.fetch_add(1, Ordering::Relaxed) < 3 { 503 } else { 200 }))
-            .unwrap();
+        assert_locks(|_| {
+            Response::empty(if REQUESTS.fetch_add(1, Ordering::Relaxed) < 3 { 503 } else { 200 })
+        });
     }
 
     #[test]
     fn a_lock_is_sent_with_its_md5() {
-        retain(|request| Response::empty(if request.contains("\ncontent-md5: ") { 200 } else { 400 }))
-            .unwrap();
+        assert_locks(|request| Response::empty(if request.contains("\ncontent-md5: ") { 200 } else { 400 }));
     }
 }

@@ -5,7 +5,7 @@ use pvc_model::written::counted;
 use pvc_proto::internal::v1::JobResult;
 use rustic_core::Id;
 
-use crate::bucket::Version;
+use crate::bucket::{Retained, Version};
 use crate::cipher::id_of;
 use crate::repository::REQUESTS_AT_ONCE;
 use crate::store::{CONFIG, INDEXES, KEYS, PACKS, SNAPSHOTS, Store, path};
@@ -35,21 +35,25 @@ pub fn extend_locks(store: &std::sync::Arc<Store>, channel: &mut Channel<'_>) ->
         files.extend(store.ids(folder)?.into_iter().map(|id| path(folder, id)));
     }
     let (store, count) = (store.clone(), files.len());
-    let retain = move |file: String| -> Result<()> {
-        let Err(refusal) = store.bucket()?.retain(&file, &retention.mode, until) else { return Ok(()) };
+    let refusal_of = move |file: String| -> Result<Option<Error>> {
+        let failure = match store.bucket()?.retain(&file, &retention.mode, until) {
+            Ok(Retained::Locked) => return Ok(None),
+            Ok(Retained::Refused(refusal)) => Ok(Some(refusal)),
+            Err(outage) => Err(outage),
+        };
         match store.size(&file) {
             // It has expired or was pruned since the list, and S3 refuses to lock a delete marker.
-            Ok(None) => Ok(()),
-            Err(denial @ Error::Denied(_)) => Err(denial),
-            _ => Err(refusal),
+            Ok(None) => Ok(None),
+            Ok(Some(_)) => failure,
+            Err(denial @ Error::Denied(_)) => Ok(Some(denial)),
+            Err(outage) => Err(outage),
         }
     };
     let mut outcome = Ok(());
-    for (done, retained) in window::map(files, REQUESTS_AT_ONCE, retain).enumerate() {
-        match retained {
-            // The locks of the other files must not run out because of it.
-            Err(Error::Denied(_)) => outcome = retained,
-            _ => retained?,
+    for (done, refusal) in window::map(files, REQUESTS_AT_ONCE, refusal_of).enumerate() {
+        // The locks of the other files must not run out because of one.
+        if let Some(refusal) = refusal? {
+            outcome = Err(refusal);
         }
         channel.progress((done * 100 / count) as u64, format!("{done} of {count} files"))?;
     }
@@ -134,23 +138,35 @@ mod tests {
         assert!(extend(|request| answer(request, 404, 200)).is_err());
     }
 
+    const FILES: usize = 3 * REQUESTS_AT_ONCE;
+
+    /// Like `answer`, with `FILES` snapshot files. It counts the attempts to lock them.
+    fn answer_for_many(request: &str, lock: u16, head: u16, attempts: &AtomicUsize) -> Response {
+        if request.contains("list-type") {
+            let token =
+                request.split(['?', '&', ' ']).find_map(|part| part.strip_prefix("continuation-token="));
+            let page: usize = token.map_or(1, |token| token.parse().unwrap());
+            return Response::page(&path(SNAPSHOTS, Id::random()), (page < FILES).then_some(page + 1));
+        }
+        if request.starts_with("PUT") && request.contains("/snapshots/") {
+            attempts.fetch_add(1, Ordering::Relaxed);
+        }
+        answer(request, lock, head)
+    }
+
     #[test]
     fn a_denied_file_keeps_no_other_one_from_its_lock() {
-        const FILES: usize = 3 * REQUESTS_AT_ONCE;
         static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
-        let extended = extend(|request| {
-            if request.contains("list-type") {
-                let token =
-                    request.split(['?', '&', ' ']).find_map(|part| part.strip_prefix("continuation-token="));
-                let page: usize = token.map_or(1, |token| token.parse().unwrap());
-                return Response::page(&path(SNAPSHOTS, Id::random()), (page < FILES).then_some(page + 1));
-            }
-            if request.starts_with("PUT") && request.contains("/snapshots/") {
-                ATTEMPTS.fetch_add(1, Ordering::Relaxed);
-            }
-            answer(request, 403, 403)
-        });
+        let extended = extend(|request| answer_for_many(request, 403, 403, &ATTEMPTS));
         assert!(matches!(extended, Err(Error::Denied(_))));
+        assert_eq!(ATTEMPTS.load(Ordering::Relaxed), FILES);
+    }
+
+    #[test]
+    fn a_refused_lock_keeps_no_other_file_from_its_lock() {
+        static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
+        let extended = extend(|request| answer_for_many(request, 400, 200, &ATTEMPTS));
+        assert!(matches!(extended, Err(Error::Storage { action: "extend a lock in", .. })), "{extended:?}");
         assert_eq!(ATTEMPTS.load(Ordering::Relaxed), FILES);
     }
 
