@@ -132,11 +132,19 @@ impl Plan {
         } else if plan.web == Web::Vms && plan.floating.is_none() {
             Err(Failure::usage("--floating-address", "the VMs of the web interface need one")
                 .help(format!("name an unused address, {elsewhere}")))
+        } else if plan.web == Web::Vms && plan.uses_ipv6() {
+            Err(Failure::usage("--web", "its VMs need IPv4 for the cluster network and the floating address")
+                .help(format!("name such addresses, {elsewhere}")))
         } else if plan.image.is_some() && !has_storage {
             Err(Failure::usage("--image", "an image needs storage"))
         } else {
             Ok(plan)
         }
+    }
+
+    fn uses_ipv6(&self) -> bool {
+        let floating = self.floating.iter().map(|floating| floating.address);
+        floating.chain([self.cluster_network]).any(|subnet| subnet.addr().is_ipv6())
     }
 
     fn site_lan(&self, surveys: &[&Survey]) -> Result<Lan, Failure> {

@@ -75,7 +75,12 @@ pub async fn complete(
         settings.floating_address = Some(floating_address(cx, answers, settings, hosts, &surveys).await?);
     }
     let is_none = |setting: &Option<String>| setting.as_deref().is_none_or(plan::is_none);
-    if is_interactive(cx) && (is_none(&settings.storage) || is_none(&settings.floating_address)) {
+    let is_ipv6 = |setting: &Option<String>| setting.as_deref().is_some_and(|text| text.contains(':'));
+    let rules_out_vms = is_none(&settings.storage)
+        || is_none(&settings.floating_address)
+        || is_ipv6(&settings.floating_address)
+        || is_ipv6(&settings.cluster_network);
+    if is_interactive(cx) && rules_out_vms {
         settings.web.get_or_insert(Web::Coordinators);
     }
     bmcs(cx, answers, settings, &surveys)?;

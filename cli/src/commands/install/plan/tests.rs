@@ -16,6 +16,10 @@ fn hosts() -> Vec<Survey> {
 }
 
 fn plan(changes: &str) -> Result<Plan, Failure> {
+    plan_for(&hosts(), changes)
+}
+
+fn plan_for(hosts: &[Survey], changes: &str) -> Result<Plan, Failure> {
     let mut settings = toml::toml! {
         name = "pvc"
         cluster-network = "10.0.0.0/24"
@@ -26,7 +30,7 @@ fn plan(changes: &str) -> Result<Plan, Failure> {
         admin-password = "0123456789"
     };
     settings.extend(changes.parse::<toml::Table>().unwrap());
-    Plan::of_surveys(&settings.try_into().unwrap(), &Vec::from_iter(&hosts()))
+    Plan::of_surveys(&settings.try_into().unwrap(), &Vec::from_iter(hosts))
 }
 
 #[test]
@@ -71,6 +75,20 @@ fn what_cannot_work_is_refused_before_the_plan() {
     ] {
         let detail = plan(changes).err().map(|failure| failure.detail).unwrap_or_default();
         assert!(detail.contains(cause), "{changes}: {detail}");
+    }
+}
+
+#[test]
+fn with_ipv6_the_web_interface_can_not_run_in_vms() {
+    let mut hosts = hosts();
+    for (survey, number) in hosts.iter_mut().zip(1..) {
+        let address = json!({"address": format!("fd00::{number}"), "prefix": 64, "device": "eth0", "default_route": false});
+        survey.addresses.push(serde_json::from_value(address).unwrap());
+    }
+    for changes in ["cluster-network = 'fd00::/64'", "floating-address = 'fd00::9'"] {
+        let detail = plan_for(&hosts, changes).err().map(|failure| failure.detail).unwrap_or_default();
+        assert!(detail.contains("need IPv4"), "{changes}: {detail}");
+        assert!(plan_for(&hosts, &format!("{changes}\nweb = 'coordinators'")).is_ok(), "{changes}");
     }
 }
 
