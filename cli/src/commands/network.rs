@@ -121,6 +121,7 @@ async fn add(cx: &mut Context<'_>, add: NetworkAdd) -> Result<(), Failure> {
     let subject = format!("network/{}", add.vni);
     apply(&subject, &add.settings, &mut spec)?;
     apply_nat(&subject, add.nat.then_some(true), &mut spec)?;
+    note_unused_lease_time(cx, &add.settings, &spec);
     let request = CreateNetworkRequest { vni: add.vni, spec: Some(spec), request_id: request_id() };
     let network = cx.call(request).await?;
     done(cx, &network, "created")
@@ -134,6 +135,7 @@ async fn modify(cx: &mut Context<'_>, modify: NetworkModify) -> Result<(), Failu
     let subject = format!("network/{}", modify.network);
     apply(&subject, &modify.settings, &mut spec)?;
     apply_nat(&subject, modify.nat.map(|nat| nat == SwitchWord::On), &mut spec)?;
+    note_unused_lease_time(cx, &modify.settings, &spec);
     network_parts::confirm_readdressing(cx, &subject, old.vni, [&before, &spec]).await?;
     let request = UpdateNetworkRequest {
         update_mask: None,
@@ -144,6 +146,14 @@ async fn modify(cx: &mut Context<'_>, modify: NetworkModify) -> Result<(), Failu
     };
     let network = cx.call(request).await?;
     done(cx, &network, "changed")
+}
+
+/// The time is stored with a DHCP range. Released commands give it without one, so this is no error.
+fn note_unused_lease_time(cx: &mut Context<'_>, settings: &Settings, spec: &NetworkSpec) {
+    let mut subnets = spec.managed.iter().flat_map(|managed| managed.ipv4.iter().chain(&managed.ipv6));
+    if settings.lease_time.is_some() && subnets.all(|subnet| subnet.dhcp.is_none()) && !cx.global.quiet {
+        cx.io.note("--lease-time is not stored: the network has no DHCP range. Give it again with --dhcp");
+    }
 }
 
 /// "none" removes the old value.

@@ -335,6 +335,8 @@ async fn a_network_is_made_changed_shown_and_removed() {
     let ran =
         home.pvc(&["network", "modify", "lan", "--dhcp", "none", "--ntp-server", "none", "-o", "json"]).await;
     assert!(ran.exit == 0 && !ran.out.contains("10.1.0.199") && !ran.out.contains("10.9.0.1"), "{ran:?}");
+    let ran = home.pvc(&["network", "modify", "lan", "--lease-time", "2h"]).await;
+    assert!(ran.exit == 0 && ran.err.contains("--lease-time is not stored"), "{ran:?}");
     let ran = home.pvc(&["network", "modify", "lan", "--mtu", "auto", "--expected-revision", "6"]).await;
     assert_eq!(ran.exit, 9, "{ran:?}");
     let ran = home.pvc(&["network", "info", "wan"]).await;
