@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 import uuid
+import warnings
 import weakref
 from typing import Any, Callable, Iterable, Iterator
 
@@ -62,6 +63,9 @@ class Client(Api):
         """All objects of a list, page by page: `client.iterate(client.list_vms, node="hv1")`."""
         while True:
             answer = method(*args, **kwargs)
+            # The audit log lacks the entries of a coordinator that does not answer.
+            for gap in getattr(answer, "gaps", ()):
+                warnings.warn(gap, stacklevel=2)
             repeated = next(field for field in answer.DESCRIPTOR.fields if field.message_type)
             yield from getattr(answer, repeated.name)
             # The audit log has a cursor in place of a token.

@@ -84,3 +84,10 @@ def test_all_pages_of_the_audit_log_are_read():
     client = Audit()
     assert [entry.summary for entry in client.iterate(client.list_audit, who="alice")] == ["a", "b", "c"]
     assert [entry.summary for entry in client.iterate(client.list_audit, who="alice", cursor="b")] == ["b", "c"]
+
+
+def test_a_gap_in_the_audit_log_gives_a_warning():
+    client = pvc.Client.__new__(pvc.Client)
+    page = pvc.v1.ListAuditResponse(entries=[{}], gaps=["the accesses and refusals at hv2 are missing"])
+    with pytest.warns(UserWarning, match="hv2 are missing"):
+        assert len(list(client.iterate(lambda: page))) == 1
