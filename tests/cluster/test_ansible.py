@@ -15,7 +15,7 @@ from rig.cluster import volumes
 from rig.paths import CHECKOUT
 from rig.playbooks import COLLECTION, Ansible, TlsGateway
 from rig.process import command, pvc, wait_for
-from rig.servers import make_certificate, server
+from rig.servers import free_port, make_certificate, server
 
 pytestmark = [pytest.mark.root, pytest.mark.needs("ansible-playbook")]
 
@@ -294,6 +294,17 @@ def test_ansible_continues_after_a_timeout(start_site):
     )
     assert_failed(interrupted, "timeout after 1 s", changed=True)
     assert outcomes([removed]) == ["changed"] and not names()
+
+
+@pytest.mark.parametrize("others", [[], ["-i", "localhost,"]])
+def test_a_playbook_fails_if_its_vms_are_not_known(tmp_path, monkeypatch, others):
+    """By default, Ansible only warns of an inventory that fails, and succeeds without its hosts."""
+    monkeypatch.chdir(tmp_path)
+    Path("pvc.yml").write_text("plugin: pvc.cluster.vms\n")
+    Path("play.yml").write_text(json.dumps([{"hosts": "tag_web", "tasks": []}]))
+    ansible = Ansible(PVC_URL=f"https://127.0.0.1:{free_port('127.0.0.1')}", PVC_TOKEN="unused")
+    ansible.run("ansible-playbook", "-i", "pvc.yml", *others, "play.yml", fails=True)
+    assert "no answer from" in ansible.output
 
 
 @pytest.mark.long

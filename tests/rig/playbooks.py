@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,8 @@ from .process import TIMEOUT, RigError, pvc
 from .servers import free_port, gateway
 
 COLLECTION = CHECKOUT / "python/ansible_collections/pvc/cluster"
+# Those that the manual tells its readers to export.
+SETTINGS = dict(re.findall(r"export (ANSIBLE_\w+)=(\S+)", (CHECKOUT / "docs/ansible.md").read_text()))
 
 
 class Ansible:
@@ -26,8 +29,7 @@ class Ansible:
             "ANSIBLE_COLLECTIONS_PATH": str(COLLECTION.parents[2]),
             "ANSIBLE_HOME": os.path.abspath("ansible-home"),
             "ANSIBLE_REMOTE_TMP": os.path.abspath("ansible-home/remote"),
-            "ANSIBLE_INVENTORY_UNPARSED_FAILED": "true",
-            "ANSIBLE_INVENTORY_ENABLED": "host_list,auto",
+            **SETTINGS,
             "ANSIBLE_PIPELINING": "true",
             "LC_ALL": "C.UTF-8",
             "no_proxy": "*",

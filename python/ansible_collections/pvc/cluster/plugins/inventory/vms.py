@@ -29,6 +29,8 @@ description:
     C(Vm), with the field names of the .proto files.
   - C(ansible_host) is the first address that the cluster knows and that no other VM has. IPv4 comes first, then the order of the NICs.
     A VM without one is reached by its name.
+  - Set C(ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true). Otherwise Ansible only warns if the gateway is away or the token has expired, and
+    a playbook succeeds with no VMs.
 author: PVC maintainers
 extends_documentation_fragment: [constructed, inventory_cache]
 options:
