@@ -236,6 +236,25 @@ def test_ansible_reports_failures(start_site, guest):
 
 
 @pytest.mark.long
+def test_ansible_waits_for_cloud_init_on_a_new_first_disk(start_site, guest):
+    site = start_site()
+    site.add_guest(guest)
+    Path("disk.raw").write_bytes(bytes(1 << 20))
+    pvc("image add old disk.raw")
+    pvc("image add new disk.raw")
+    spec = {"vcpus": 1, "memory_mib": 160, "boot": BOOT, "disks": [{"volume": "root-old", "image": "old"}]}
+    started = {"name": "web", "state": "started", "wait_for": "cloud-init"}
+    renewed = {"disks": [{"volume": "root-new", "image": "new"}], "cloud_init": {"network_config": FAILS}}
+    *prepared, result = site.ansible.vm(
+        started | {"spec": spec | {"cloud_init": {"user_data": FINISHES}}},
+        {"name": "web", "state": "stopped", "force": True, "spec": renewed},
+        started,
+    )
+    assert outcomes(prepared) == ["changed", "changed"]
+    assert_failed(result, "Running module scripts-user failed", changed=True)
+
+
+@pytest.mark.long
 def test_ansible_reports_a_disk_that_could_not_be_created(start_site):
     ansible, size = start_site().ansible, 64 << 40
     with contextlib.suppress(OSError), open("sparse", "wb") as file:

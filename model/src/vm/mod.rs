@@ -159,9 +159,9 @@ pub struct Vm {
     /// Disks that its spec no longer has, but perhaps its guest.
     pub leaving_disks: Vec<LeavingDisk>,
     pub disk_move: Option<Box<DiskMove>>,
-    /// None: cloud-init has not finished its first run with the present instance ID.
+    /// None: cloud-init has not finished its first run with the present instance ID and first disk.
     pub cloud_init_result: Option<CloudInitResult>,
-    /// The `spec_generation` that has last changed cloud-init's instance ID. 0: none has.
+    /// The `spec_generation` that has last changed cloud-init's instance ID or the first disk. 0: none has.
     pub reseeded_in: u64,
     /// While a restart is pending: the values of changed settings that the guest still has.
     pub running_settings: BTreeMap<String, String>,

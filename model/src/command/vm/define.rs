@@ -132,9 +132,9 @@ pub(in crate::command) fn update(
     change_machine(world, &mut vm, old, patch.newest_machine)?;
     hardware::refuse_keyless_secure_boot(world, old, &vm.spec)?;
     check_xml_cache(world, Some(&old.spec), &vm.spec)?;
-    if is_reseeded(&old.spec, &vm.spec) && world.level() >= feature::RESEED_RESULTS {
+    if is_set_up_again(old, &vm.spec) && world.level() >= feature::RESEED_RESULTS {
         vm.cloud_init_result = None;
-        // Every change of cloud-init needs a restart.
+        // Each of these changes raises the generation.
         vm.reseeded_in = old.spec_generation + 1;
     }
     let mut draft = Draft::new(world, format!("modify {subject}"), context);
@@ -143,13 +143,14 @@ pub(in crate::command) fn update(
     Ok(draft.finish_replying(Collection::Vms, name))
 }
 
-/// Whether cloud-init loses its instance ID, so that its next run is a first one.
-fn is_reseeded(old: &VmSpec, new: &VmSpec) -> bool {
-    old.cloud_init.as_ref().is_some_and(|was| {
-        new.cloud_init
-            .as_ref()
-            .is_none_or(|now| now.generation != was.generation || now.instance_id != was.instance_id)
-    })
+/// Whether cloud-init's next run is a first one, because it loses its instance ID or the disk that it has set up.
+fn is_set_up_again(old: &Vm, new: &VmSpec) -> bool {
+    let Some(was) = &old.spec.cloud_init else { return false };
+    let Some(now) = &new.cloud_init else { return true };
+    let first = |spec: &VmSpec| spec.firmware_disk().map(|disk| disk.volume.clone());
+    // A guest that gets its first disk while it runs has booted from something else.
+    let has_other_system = old.is_proven_off() && first(&old.spec) != first(new);
+    now.generation != was.generation || now.instance_id != was.instance_id || has_other_system
 }
 
 /// Stores the VM with its new spec, and the volumes that it lacks.

@@ -435,6 +435,36 @@ async fn a_new_instance_gets_the_result_of_its_own_run_of_cloud_init() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_first_disk_gets_the_result_of_its_own_run_of_cloud_init() {
+    const END: &str = "Cloud-init v. 25 finished at noon\n";
+    let lab = Lab::of(&["hv1"]).await;
+    lab.ok(RaiseLevel { leader: OURS });
+    let cloud_init = Some(CloudInit::default());
+    lab.ok(CreateVm { name: name("a"), spec: VmSpec { cloud_init, disks: vec![disk("old")], ..spec() } });
+    lab.pass(3.0).await;
+    let log = lab.firmware[0].path().join(format!("{}.log", lab.vm("a").uid()));
+    lab.ok(StartVm { name: name("a"), node: Some(name("hv1")) });
+    lab.pass(5.0).await;
+    std::fs::write(&log, END).expect("it is written");
+    lab.pass(30.0).await;
+    lab.ok(StopVm { name: name("a") });
+    lab.pass(5.0).await;
+
+    change(&lab, |spec| spec.disks.push(disk("data")));
+    lab.pass(3.0).await;
+    assert_eq!(lab.vm("a").cloud_init_result, Some(CloudInitResult::Succeeded));
+    change(&lab, |spec| spec.disks[0] = disk("new"));
+    lab.pass(3.0).await;
+    lab.ok(StartVm { name: name("a"), node: Some(name("hv1")) });
+    lab.pass(30.0).await;
+    assert_eq!(lab.vm("a").cloud_init_result, None, "the log has only the run on the old disk");
+    std::fs::write(&log, format!("{END}[WARNING]: Running module scripts-user failed\n{END}"))
+        .expect("it is written");
+    lab.pass(30.0).await;
+    assert!(matches!(lab.vm("a").cloud_init_result, Some(CloudInitResult::Failed(_))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failure_of_cloud_init_is_stored_before_its_end_except_in_a_build() {
     for (user_data, is_stored) in [(String::new(), true), (format!("#!/bin/sh\necho {BUILD_END}0"), false)] {
         let lab = Lab::of(&["hv1"]).await;
