@@ -204,6 +204,9 @@ async fn next(api: &TestApi, task: &Name) {
             descriptor.name == "a.yaml" && descriptor.content.contains(&vm.uid().to_string()),
             "{descriptor:?}"
         );
+        let size =
+            format!("# a-root.raw: {} bytes, CRC-32 ", world.volumes[&name("a-root")].status.size_bytes);
+        assert!(descriptor.content.contains(&size), "{descriptor:?}");
     } else if vm.desired == Power::On && runs {
         let facts =
             Some(GuestFacts { cloud_init: Some(CloudInitResult::Succeeded), ..GuestFacts::default() });

@@ -22,7 +22,7 @@ pub struct Descriptor {
     pub spec: v1::VmSpec,
     pub uid: Option<Uid>,
     pub machine_type: String,
-    /// The files whose size and checksum are known.
+    /// The files whose size is known. Their checksum may be empty.
     pub files: Vec<TaskFile>,
 }
 

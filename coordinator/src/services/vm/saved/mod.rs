@@ -83,7 +83,13 @@ impl SavedVmService for SavedVms {
         let task = world.task(&name).map_err(refuse)?;
         let files =
             request.files.iter().filter(|saved| saved.size_bytes > 0).map(|saved| saved_file(task, saved));
-        let files = files.collect::<Result<_, _>>()?;
+        let mut files = files.collect::<Result<Vec<_>, _>>()?;
+        // Without its size, an import would take a part of a disk for the whole.
+        for disk in task.kind.files().iter().filter(|file| file.volume.is_some()) {
+            if files.iter().all(|saved| saved.name != disk.name) {
+                files.push(disk.clone());
+            }
+        }
         // A repeated request gets the descriptor again.
         let committed =
             self.0.submit(&caller, Command::FinishExport { task: name }, &request.request_id).await?;
