@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from rig.backups import add_repository
 from rig.cluster import volumes
 from rig.paths import CHECKOUT
 from rig.playbooks import COLLECTION, Ansible, TlsGateway
@@ -269,6 +270,26 @@ def test_ansible_reports_a_disk_that_could_not_be_created(start_site):
     assert_failed(plugged, "File too large", changed=True)
     assert_failed(created, "File too large", changed=True)
     assert not plugged["vm"]["spec"]["disks"]
+
+
+@pytest.mark.long
+def test_ansible_keeps_an_attached_volume_after_a_restore(start_site):
+    site = start_site()
+    ansible = site.ansible
+    add_repository(site.hosts)
+    pvc("storage volume add data 4M")
+    present = {"name": "db", "spec": SMALL | {"disks": [{"volume": "root", "create_bytes": 4 << 20}, {"volume": "data"}]}}
+    absent = {"name": "db", "state": "absent"}
+    assert outcomes(ansible.vm(present, absent, present)) == ["changed"] * 3
+
+    pvc("backup create db")
+    pvc("vm remove db --attached-volumes")
+    pvc("backup restore db")
+    for result in ansible.vm(absent | {"check": True}, absent):
+        assert_failed(result, "would delete root, data")
+    pvc("vm disk remove db data")
+    assert outcomes(ansible.vm(absent | {"delete_volumes": True}, present, absent)) == ["changed"] * 3
+    assert volume_names() == ["data"]
 
 
 @pytest.mark.long

@@ -87,6 +87,15 @@ class Api:
     def get_volume_status(self, name: str) -> dict[str, Any]:
         return dict(self._call("GET", _path("volumes", name))["status"])
 
+    def goes_with_vm(self, volume: str) -> bool:
+        """Whether it is deleted with its VM. A VM may name a volume that is lost."""
+        try:
+            return bool(self._call("GET", _path("volumes", volume))["goesWithVm"])
+        except RefusedError as refusal:
+            if refusal.rule == "must-exist":
+                return False
+            raise
+
     def _all(self, collection: str, filters: dict[str, Any]) -> Iterator[dict[str, Any]]:
         query = {name: str(value).lower() if isinstance(value, bool) else value for name, value in filters.items()}
         while True:

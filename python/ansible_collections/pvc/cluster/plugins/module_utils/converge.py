@@ -11,7 +11,7 @@ from typing import Any
 
 from . import view
 from .api import Api, Vm
-from .errors import FailedError, RefusedError, TimeIsUpError
+from .errors import FailedError, RefusedError, SettingError, TimeIsUpError
 from .waiting import Waiting
 
 MUST_BE_OFF = "vm-must-be-off"
@@ -29,7 +29,7 @@ class Wanted:
     timeout: int
     allow_restart: bool
     force: bool
-    delete_volumes: bool
+    delete_volumes: bool | None
 
 
 @dataclass
@@ -175,6 +175,8 @@ class Convergence:
             self._wait.task(task)
 
     def _remove(self) -> None:
+        if self._wanted.delete_volumes is None:
+            self._refuse_volumes_of_unknown_origin()
         if not self._check_mode:
             if self._wanted.force and view.power(self._vm) != "on" and view.state(self._vm) == "shutting_down":
                 # The removal would wait for this shutdown.
@@ -190,7 +192,17 @@ class Convergence:
                 self._delete()
         self._outcome.after, self._outcome.changed = None, True
 
+    def _refuse_volumes_of_unknown_origin(self) -> None:
+        """A restore or an import creates all volumes with the VM, also those that were only attached, to outlive it."""
+        unexplained = (disk["volume"] for disk in self._vm["spec"]["disks"] if not (disk["image"] or disk["create_bytes"]))
+        if volumes := [volume for volume in unexplained if self._api.goes_with_vm(volume)]:
+            raise SettingError(
+                f"vm/{self._name}: the removal would delete {', '.join(volumes)}, which may have been attached before a restore or an "
+                f"import; set delete_volumes. To keep only some, detach them first: pvc vm disk remove {self._name} VOLUME"
+            )
+
     def _delete(self) -> None:
-        task = self._wait.when_free(lambda: self._api.delete_vm(self._name, delete_volumes=self._wanted.delete_volumes))
+        with_volumes = self._wanted.delete_volumes is not False
+        task = self._wait.when_free(lambda: self._api.delete_vm(self._name, delete_volumes=with_volumes))
         self._outcome.changed = True
         self._wait.task(task)

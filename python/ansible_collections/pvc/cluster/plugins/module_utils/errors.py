@@ -8,7 +8,7 @@ class PvcError(Exception):
 
 
 class SettingError(PvcError):
-    """The gateway's address, the token or the CA's file can't be used."""
+    """An option is missing or can't be used, such as the gateway's address, the token or the CA's file."""
 
 
 class UnreachableError(PvcError):

@@ -62,9 +62,12 @@ options:
     type: bool
     default: false
   delete_volumes:
-    description: With C(absent), delete the volumes that were created with the VM, as C(pvc vm remove) does. Other volumes always stay.
+    description:
+      - With C(absent), delete the volumes that were created with the VM, as C(pvc vm remove) does. Other volumes always stay.
+      - These are the volumes that a disk's C(image) or C(create_bytes) has made, also later, and all that were restored or imported
+        with the VM.
+      - Without this option they are deleted too, but the module fails if some were restored or imported.
     type: bool
-    default: true
   url:
     description: The gateway, such as C(https://pvc.example.org:7370). Without it, the environment variable C(PVC_URL).
     type: str
@@ -147,7 +150,7 @@ OPTIONS = {
     "timeout": {"type": "int", "default": 600},
     "allow_restart": {"type": "bool", "default": False},
     "force": {"type": "bool", "default": False},
-    "delete_volumes": {"type": "bool", "default": True},
+    "delete_volumes": {"type": "bool"},
     "url": {"type": "str", "required": True, "fallback": (env_fallback, ["PVC_URL"])},
     "token": {"type": "str", "required": True, "no_log": True, "fallback": (env_fallback, ["PVC_TOKEN"])},
     "ca_path": {"type": "path", "fallback": (env_fallback, ["PVC_CA"])},
