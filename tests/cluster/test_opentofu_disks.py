@@ -320,3 +320,20 @@ def test_no_vm_is_destroyed_for_a_successor_that_the_cluster_refuses(start_clust
     tofu.edit(later, "disks = {")
     tofu.edit('"4T"', '"32M"')
     assert "forces replacement" in tofu.apply()
+
+
+def test_no_new_vm_counts_as_the_successor_of_one_whose_disk_it_takes(start_cluster):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + """
+        resource "pvc_vm" "a" {
+          name    = "a"
+          vcpus   = 1
+          memory  = "32M"
+          running = false
+          disks   = { data = { volume = "ledger", size = "2M", delete_with_vm = true } }
+        }""")
+    tofu.apply()
+    tofu.edit('"pvc_vm" "a"', '"pvc_vm" "b"')
+    tofu.edit('"a"', '"b"')
+    for _ in range(5):
+        tofu.refuses("plan", "may be deleted with it")

@@ -155,7 +155,7 @@ pub(super) async fn own_volumes(api: &Api, vm: &Vm, state: &Value) -> Result<Own
     Ok(own)
 }
 
-pub(super) fn has_volume(state: &Value, volume: &str) -> bool {
+fn has_volume(state: &Value, volume: &str) -> bool {
     entries(&state["disks"]).any(|(key, disk)| volume_name(state, key, disk) == volume)
 }
 
@@ -164,12 +164,6 @@ pub(super) fn added_volumes(change: &Change) -> Vec<String> {
     let planned =
         entries(&change.planned["disks"]).map(|(key, disk)| volume_name(&change.planned, key, disk));
     planned.filter(|name| name.parse::<Name>().is_ok() && !has_volume(&change.prior, name)).collect()
-}
-
-/// Whether the new VM names a volume that a destroy of the old one may delete.
-pub(super) fn takes_deleted_volume(old: &Value, planned: &Value) -> bool {
-    entries(&old["disks"])
-        .any(|(_, was)| was[DELETE_WITH_VM] == true && has_volume(planned, text(&was["volume"])))
 }
 
 /// A replacement deletes the old VM first, by the old state. One by `-replace` is planned as a creation.

@@ -40,20 +40,12 @@ impl States {
         self.staying.borrow().contains(uid)
     }
 
-    /// The state of an existing VM whose name a new one gets, or a volume that would be deleted with it.
+    /// The state of an existing VM whose name a new one gets.
     pub async fn predecessor(&self, api: &Api, planned: &Value) -> Result<Option<Value>, Failure> {
-        let has_name = |state: &Value| state["name"] == planned["name"];
-        let is_meant = |state: &&Value| {
-            !self.stays(text(&state["id"]))
-                && (has_name(state) || vm_devices::takes_deleted_volume(state, planned))
-        };
-        let mut states: Vec<Value> = self.states.borrow().values().filter(is_meant).cloned().collect();
-        states.sort_by_key(|state| !has_name(state));
+        let is_meant = |state: &&Value| state["name"] == planned["name"] && !self.stays(text(&state["id"]));
+        let states: Vec<Value> = self.states.borrow().values().filter(is_meant).cloned().collect();
         for state in states {
-            let Some(vm) = find(api, &state).await? else { continue };
-            // A CD that many VMs share is not deleted, whatever its disk says.
-            let deleted = vm_devices::own_volumes(api, &vm, &state).await?.deleted;
-            if has_name(&state) || deleted.iter().any(|volume| vm_devices::has_volume(planned, volume)) {
+            if find(api, &state).await?.is_some() {
                 return Ok(Some(state));
             }
         }
