@@ -116,7 +116,7 @@ impl Resource for Vms {
     }
 
     async fn plan(&self, api: Option<&Api>, change: &mut Change) -> Result<(), Failure> {
-        if change.prior.is_null() && self.states.note_replaced(&change.before) {
+        if change.prior.is_null() && self.states.note_replaced(&change.before)? {
             vm_devices::refuse_deleting_dropped_volumes(change)?;
         }
         if !WAITS_FOR.contains(&text(&change.planned["wait_for"])) {

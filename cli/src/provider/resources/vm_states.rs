@@ -3,7 +3,7 @@
 //! What must never happen here: a plan gives a VM a volume that is deleted with another VM.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use pvc_proto::v1::{GetVmRequest, GetVolumeRequest};
 use serde_json::Value;
@@ -18,8 +18,9 @@ use crate::provider::value::text;
 pub(super) struct States {
     /// By uid. The plan for a tainted VM comes without its state, although the destroy goes by that.
     states: RefCell<BTreeMap<String, Value>>,
-    /// The uids of the VMs whose plans keep them.
-    staying: RefCell<BTreeSet<String>>,
+    /// By uid, the VMs whose plans keep them. With `-replace`, a second plan follows, and the plans of other VMs may come in between.
+    /// One that relies on such a VM leaves a refusal here.
+    staying: RefCell<BTreeMap<String, Option<Failure>>>,
 }
 
 impl States {
@@ -28,16 +29,27 @@ impl States {
     }
 
     pub fn note_staying(&self, state: &Value) {
-        self.staying.borrow_mut().insert(text(&state["id"]).to_owned());
+        self.staying.borrow_mut().entry(text(&state["id"]).to_owned()).or_default();
     }
 
     /// True: its first plan has kept it, so `-replace` or `replace_triggered_by` asks for this.
-    pub fn note_replaced(&self, state: &Value) -> bool {
-        self.staying.borrow_mut().remove(text(&state["id"]))
+    pub fn note_replaced(&self, state: &Value) -> Result<bool, Failure> {
+        match self.staying.borrow_mut().remove(text(&state["id"])) {
+            Some(Some(refusal)) => Err(refusal),
+            staying => Ok(staying.is_some()),
+        }
     }
 
     fn stays(&self, uid: &str) -> bool {
-        self.staying.borrow().contains(uid)
+        self.staying.borrow().contains_key(uid)
+    }
+
+    /// Fails if the VM is not known to stay. Otherwise the plan of its replacement will.
+    fn require_staying(&self, uid: &str, refusal: Failure) -> Result<(), Failure> {
+        let mut staying = self.staying.borrow_mut();
+        let Some(pending) = staying.get_mut(uid) else { return Err(refusal) };
+        *pending = Some(refusal);
+        Ok(())
     }
 
     /// The state of an existing VM whose name a new one gets.
@@ -56,8 +68,6 @@ impl States {
     pub async fn refuse_endangered_volumes(&self, api: &Api, change: &Change) -> Result<(), Failure> {
         let own = [&change.prior, &change.before].into_iter().find(|state| !state.is_null());
         let own_name = text(&own.unwrap_or(&change.planned)["name"]);
-        // For a moment, a VM with `-replace` seems to stay. One that this VM depends on does so before and after these calls.
-        let stayed = self.staying.borrow().clone();
         for name in vm_devices::added_volumes(change) {
             let found = api.get(GetVolumeRequest { name: name.clone(), consistency: 0 }).await?;
             let Some(volume) = found.filter(|volume| volume.goes_with_vm && volume.used_by != own_name)
@@ -74,16 +84,37 @@ impl States {
                 Some(state) => vm_devices::own_volumes(api, &vm, &state).await?.deleted.contains(&name),
                 None => true,
             };
-            let stays = stayed.contains(&uid) && self.stays(&uid);
-            if may_be_deleted && !stays {
+            if may_be_deleted {
                 let detail = format!("volume {name} is a disk of vm/{owner}, and may be deleted with it");
-                return Err(Failure::usage(format!("vm/{}", text(&change.planned["name"])), detail)
+                let refusal = Failure::usage(format!("vm/{}", text(&change.planned["name"])), detail)
                     .rule("volume-one-user")
                     .help(format!(
                         "take the disk out of vm/{owner} in one apply, and add it here in the next"
-                    )));
+                    ));
+                self.require_staying(&uid, refusal)?;
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_vm_is_not_replaced_after_another_plan_has_relied_on_it() {
+        let states = States::default();
+        let state = json!({"id": "1"});
+        let refusal = Failure::usage("vm/b", "it needs a volume of vm/a");
+        states.note_staying(&state);
+        assert_eq!(states.note_replaced(&state), Ok(true));
+        assert_eq!(states.require_staying("1", refusal.clone()), Err(refusal.clone()));
+
+        states.note_staying(&state);
+        assert_eq!(states.require_staying("1", refusal.clone()), Ok(()));
+        assert_eq!(states.note_replaced(&state), Err(refusal));
     }
 }
