@@ -337,3 +337,37 @@ def test_no_new_vm_counts_as_the_successor_of_one_whose_disk_it_takes(start_clus
     tofu.edit('"a"', '"b"')
     for _ in range(5):
         tofu.refuses("plan", "may be deleted with it")
+
+
+def test_no_unknown_value_hides_what_is_wrong_with_a_replacement(start_cluster):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + """
+        resource "terraform_data" "release" { input = "2M" }
+        resource "pvc_vm" "a" {
+          name    = "a"
+          vcpus   = 1
+          memory  = "32M"
+          running = false
+          meta    = { release = terraform_data.release.id }
+          disks   = { data = { size = "2M", delete_with_vm = true } }
+          nics    = { main = { bridge = "vmbr0" } }
+        }""")
+    tofu.apply()
+    both = "-replace=pvc_vm.a -replace=terraform_data.release"
+    for old, new in [
+        ('name    = "a"', 'name = "a-${terraform_data.release.id}"'),
+        ('bridge = "vmbr0"', "bridge = terraform_data.release.id"),
+        ('bridge = "vmbr0"', 'network = "later"'),
+    ]:
+        tofu.edit(old, new)
+        tofu.run(f"plan {both}")
+        tofu.edit('"32M"', '"4T"')
+        tofu.refuses(f"plan {both}", "fits-a-node")
+        tofu.edit('"4T"', '"32M"')
+        tofu.edit(new, old)
+
+    # With an unknown part, the whole result of `try` is unknown.
+    tofu.edit('{ data = { size = "2M", delete_with_vm = true } }', "try({ data = { size = terraform_data.release.output } }, {})")
+    tofu.refuses(f"plan {both}", "disks is known only after the apply")
+    tofu.run("apply -auto-approve -replace=terraform_data.release -target=terraform_data.release")
+    tofu.refuses("plan -replace=pvc_vm.a", "would delete the volume of disk data")

@@ -19,6 +19,9 @@ use super::protocol::{AttributePath, Diagnostic};
 use super::schema::Attribute;
 use crate::failure::Failure;
 
+/// The help if an unknown value prevents a replacement.
+const APPLY_SOURCE_FIRST: &str = "first apply the resource that provides it, with -target";
+
 pub(super) fn all() -> Vec<(&'static str, Box<dyn Resource>)> {
     vec![
         ("pvc_vm", Box::new(vm::Vms::default())),

@@ -211,8 +211,7 @@ pub(super) async fn refuse_impossible_disks(
 ) -> Result<(), Failure> {
     let name = text(&change.planned["name"]);
     let refuse = |detail: String| Failure::usage(format!("vm/{name}"), detail);
-    let admin_only =
-        Some(&change.planned["admin_only"]).filter(|flag| !is_unknown(flag)).map(|flag| *flag == true);
+    let admin_only = change.planned["admin_only"] == true;
     for (key, disk) in entries(&change.planned["disks"]) {
         let image = text(&disk["image"]);
         if deleted.iter().any(|gone| gone == image) {
@@ -229,13 +228,13 @@ pub(super) async fn refuse_impossible_disks(
                 ))
                 .help("if the image is new, apply it first: -target=pvc_image.NAME"));
             };
-            if admin_only == Some(false) && source.spec.is_some_and(|spec| spec.admin_only) {
+            if !admin_only && source.spec.is_some_and(|spec| spec.admin_only) {
                 return Err(refuse(format!("image {image} is admin-only, and its replacement would not be"))
                     .rule(ADMIN_ONLY_APART));
             }
         }
         let wanted = volume_name(&change.planned, key, disk);
-        if name.is_empty() || deleted.contains(&wanted) {
+        if wanted.parse::<Name>().is_err() || deleted.contains(&wanted) {
             continue;
         }
         let is_copy = !disk["image"].is_null();
@@ -258,7 +257,7 @@ pub(super) async fn refuse_impossible_disks(
         }
         let stays = found.spec.clone().unwrap_or_default();
         // Every VM may use an image that is not admin-only.
-        if admin_only == Some(!stays.admin_only) && (stays.admin_only || !stays.image) {
+        if admin_only != stays.admin_only && (stays.admin_only || !stays.image) {
             let state = if stays.admin_only { "admin-only" } else { "not admin-only" };
             return Err(refuse(format!(
                 "volume {wanted} stays, and is {state}, so the replacement can't have it"

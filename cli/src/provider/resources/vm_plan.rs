@@ -4,20 +4,24 @@ use std::iter::once;
 
 use pvc_model::written::listed;
 use pvc_proto::v1::{CreateVmRequest, Nic, UpdateVmRequest, Vm, VmSpec};
+use serde_json::Value;
 use tonic::{Code, Status};
 
 use super::vm_apply::{restart_warning, update_request};
 use super::vm_lookup::{MUST_BE_OFF, find, name, present, should_run};
-use super::{Change, vm_devices};
+use super::{APPLY_SOURCE_FIRST, Change, vm_devices};
 use crate::call::request_id;
 use crate::failure::Failure;
 use crate::provider::api::Api;
 use crate::provider::protocol::Diagnostic;
-use crate::provider::value::{is_unknown, is_wholly_known, text};
+use crate::provider::value::{entries, is_wholly_known, text};
 
 const ACCESS_RULES: [&str; 3] = ["admin-only", "strict-roles", vm_devices::ADMIN_ONLY_APART];
 /// Objections that no resource of the same plan can remove. `must-exist` is that of an image's snapshot.
 const LASTING_RULES: [&str; 4] = ["fits-a-node", "node-must-exist", "pool-must-exist", "must-exist"];
+/// A valid VM is also valid without any of these attributes.
+const DISPENSABLE: [&str; 8] =
+    ["boot", "cloud_init", "home", "meta", "nics", "node_limit", "running", "tags"];
 
 pub(super) fn smallest() -> VmSpec {
     VmSpec { vcpus: 1, memory_mib: 16, ..VmSpec::default() }
@@ -65,23 +69,35 @@ pub(super) async fn plan_tainted(api: &Api, change: &mut Change) -> Result<(), F
 
 /// Every replacement is planned as a creation too, one by `-replace` or a taint only so. The sign is that the VM exists.
 pub(super) async fn plan_creation(api: &Api, change: &Change) -> Result<(), Failure> {
-    let is_known = is_wholly_known(&change.config);
-    if is_known {
-        check_form(api, change, vm_devices::spec(&Vm::default(), change)?, &[]).await?;
-    }
     let old = if change.before.is_null() { &change.planned } else { &change.before };
-    if text(&old["name"]).is_empty() {
+    let found = if text(&old["name"]).is_empty() { None } else { find(api, old).await? };
+    let Some(vm) = found else {
+        if is_wholly_known(&change.config) {
+            check_form(api, change, vm_devices::spec(&Vm::default(), change)?, &[]).await?;
+        }
         return Ok(());
-    }
-    let Some(vm) = find(api, old).await? else { return Ok(()) };
+    };
+    let known = known_successor(&vm, change)?;
+    let spec = vm_devices::spec(&Vm::default(), &known)?;
+    check_form(api, &known, spec.clone(), &[]).await?;
     check_access(api, change).await?;
     let deleted = vm_devices::own_volumes(api, &vm, old).await?.deleted;
     vm_devices::refuse_impossible_disks(api, change, &deleted).await?;
-    if is_known {
-        let spec = beside(&vm, &deleted, vm_devices::spec(&Vm::default(), change)?);
-        check_form(api, change, spec, &LASTING_RULES).await?;
+    check_form(api, &known, beside(&vm, &deleted, spec), &LASTING_RULES).await
+}
+
+/// The creation without the attributes that are known only after the apply. By then, `old` and its volumes are gone.
+fn known_successor(old: &Vm, change: &Change) -> Result<Change, Failure> {
+    let mut planned = change.planned.clone();
+    for (attribute, _) in entries(&change.config).filter(|(_, value)| !is_wholly_known(value)) {
+        if attribute != "name" && !DISPENSABLE.contains(&attribute.as_str()) {
+            let detail =
+                format!("its replacement can't be checked: {attribute} is known only after the apply");
+            return Err(Failure::usage(format!("vm/{}", name(old)), detail).help(APPLY_SOURCE_FIRST));
+        }
+        planned[attribute] = if attribute == "name" { Value::from(name(old)) } else { Value::Null };
     }
-    Ok(())
+    Ok(Change::new(Value::Null, planned))
 }
 
 /// The spec without the volumes and addresses of the VM that it replaces, which would be the only objection that the cluster names.
@@ -117,16 +133,17 @@ async fn refusal_of(api: &Api, spec: VmSpec) -> Option<Status> {
 
 /// Asks the cluster whether such a VM can ever be valid. `rules`: its other objections that count.
 async fn check_form(api: &Api, change: &Change, spec: VmSpec, rules: &[&str]) -> Result<(), Failure> {
-    let Some(status) = refusal_of(api, spec).await else {
-        return Ok(());
-    };
+    let mut found = refusal_of(api, spec.clone()).await;
+    // The same plan may create the network, and this objection hides all others.
+    if found.clone().is_some_and(|status| Failure::from(status).rule == "bad-network") {
+        found = refusal_of(api, VmSpec { nics: Vec::new(), ..spec }).await;
+    }
+    let Some(status) = found else { return Ok(()) };
     let code = status.code();
     let refusal = Failure::from(status);
-    // The same plan may create the network.
-    let is_invalid = code == Code::InvalidArgument && refusal.rule != "bad-network";
     // A viewer may plan. Its refusal is about the caller, not about the VM.
     let is_denied = code == Code::PermissionDenied && refusal.subject.starts_with("vm/");
-    if is_invalid || is_denied || rules.contains(&refusal.rule.as_str()) {
+    if code == Code::InvalidArgument || is_denied || rules.contains(&refusal.rule.as_str()) {
         return Err(Failure { subject: format!("vm/{}", text(&change.planned["name"])), ..refusal });
     }
     Ok(())
@@ -135,9 +152,6 @@ async fn check_form(api: &Api, change: &Change, spec: VmSpec, rules: &[&str]) ->
 /// Asks whether the caller may have `admin_only`, and each NIC's network with it. The cluster names only its first objection, and the
 /// volumes and MACs of the VM that is replaced would come before these.
 async fn check_access(api: &Api, change: &Change) -> Result<(), Failure> {
-    if is_unknown(&change.planned["admin_only"]) {
-        return Ok(());
-    }
     let wanted = vm_devices::spec(&Vm::default(), change)?;
     let attached =
         |nic: &Nic| vec![Nic { network: nic.network.clone(), bridge: nic.bridge.clone(), ..Nic::default() }];
