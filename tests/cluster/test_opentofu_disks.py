@@ -371,3 +371,17 @@ def test_no_unknown_value_hides_what_is_wrong_with_a_replacement(start_cluster):
     tofu.refuses(f"plan {both}", "disks is known only after the apply")
     tofu.run("apply -auto-approve -replace=terraform_data.release -target=terraform_data.release")
     tofu.refuses("plan -replace=pvc_vm.a", "would delete the volume of disk data")
+
+
+def test_no_volume_is_replaced_for_an_origin_that_may_be_the_same(start_cluster):
+    start_cluster("--hosts 1")
+    volume("add base 2M")
+    tofu = Tofu(HEADER + """
+        resource "terraform_data" "base" { input = "base" }
+        resource "pvc_volume" "data" {
+          name     = "data"
+          clone_of = terraform_data.base.output
+        }""")
+    tofu.apply()
+    tofu.refuses("plan -replace=terraform_data.base", "clone_of is known only after the apply")
+    tofu.apply("-replace=terraform_data.base -target=terraform_data.base")

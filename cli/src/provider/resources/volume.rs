@@ -10,7 +10,7 @@ use pvc_proto::v1::{
 };
 use serde_json::{Value, json};
 
-use super::{Change, Resource};
+use super::{APPLY_SOURCE_FIRST, Change, Resource};
 use crate::args::{Global, Wait};
 use crate::call::request_id;
 use crate::commands::storage::image;
@@ -21,7 +21,7 @@ use crate::provider::api::Api;
 use crate::provider::messages::{message, shown};
 use crate::provider::protocol::AttributePath;
 use crate::provider::schema::{Attribute, Type, attributes};
-use crate::provider::value::{text, unknown};
+use crate::provider::value::{is_unknown, text, unknown};
 use crate::upload;
 
 pub(super) struct Volumes {
@@ -203,6 +203,14 @@ impl Resource for Volumes {
         let name = text(&change.prior["name"]);
         if change.replacing.is_empty() {
             return refuse_shrinking(name, &change.present, &change.planned);
+        }
+        // It may turn out to be the same, when the data is gone.
+        let is_open = |attribute: &&str| is_unknown(&change.planned[attribute]);
+        if let Some(attribute) =
+            ["clone_of", "clone_snapshot", "node", "admin_only"].into_iter().find(is_open)
+        {
+            let detail = format!("it would be replaced, and {attribute} is known only after the apply");
+            return Err(Failure::usage(format!("volume/{name}"), detail).help(APPLY_SOURCE_FIRST));
         }
         let is_added = |origin: &&str| {
             change.present[origin].is_null() && change.replacing.contains(&AttributePath::of(origin))
