@@ -1,6 +1,7 @@
 """What becomes of volumes when the provider changes, replaces and destroys VMs. After each apply, a second plan must be empty."""
 
 import subprocess
+from itertools import combinations
 
 import pytest
 
@@ -385,3 +386,28 @@ def test_no_volume_is_replaced_for_an_origin_that_may_be_the_same(start_cluster)
     tofu.apply()
     tofu.refuses("plan -replace=terraform_data.base", "clone_of is known only after the apply")
     tofu.apply("-replace=terraform_data.base -target=terraform_data.base")
+
+
+def test_a_volume_is_not_mistaken_for_one_that_was_created_with_it(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + """
+        resource "pvc_volume" "data" {
+          for_each = toset([for number in range(10) : "data${number}"])
+          name     = each.key
+          size     = "1M"
+        }""")
+    tofu.apply()
+    # Of so many at once, some are created in the same millisecond.
+    created = {found["meta"]["name"]: found["meta"]["createTime"] for found in volumes()}
+    old, new = max(combinations(created, 2), key=lambda pair: created[pair[0]] == created[pair[1]])
+    volume(f"rename {old} retired")
+    volume(f"rename {new} {old}")
+    # A move gives it another uid.
+    (hosts.folder / "shared/second").mkdir()
+    pvc("storage pool add second --directory /var/lib/pvc/volumes/shared/second")
+    volume(f"move {old} second")
+    tofu.edit('"data${number}"', f'"data${{number}}" if "data${{number}}" != "{old}"')
+    tofu.edit("= each.key", f'= each.key == "{new}" ? "{old}" : each.key')
+    tofu.apply()
+    assert [found["meta"]["name"] for found in volumes() if found["spec"]["pool"] == "second"] == [old]
+    assert {found["meta"]["name"] for found in volumes()} == set(created) - {new}

@@ -6,7 +6,8 @@ use pvc_model::written::parse_bytes;
 use pvc_proto::call::Reflected as _;
 use pvc_proto::v1::{
     CreateVolumeRequest, DeleteVolumeRequest, GetVolumeRequest, Import, ListVolumesRequest,
-    MoveVolumeRequest, RenameVolumeRequest, ResizeVolumeRequest, UpdateVolumeRequest, Volume, VolumeSpec,
+    MoveVolumeRequest, RenameVolumeRequest, ResizeVolumeRequest, UpdateVolumeRequest, Volume, VolumePhase,
+    VolumeSpec,
 };
 use serde_json::{Value, json};
 
@@ -21,7 +22,7 @@ use crate::provider::api::Api;
 use crate::provider::messages::{message, shown};
 use crate::provider::protocol::AttributePath;
 use crate::provider::schema::{Attribute, Type, attributes};
-use crate::provider::value::{is_unknown, text, unknown};
+use crate::provider::value::{is_unknown, text};
 use crate::upload;
 
 pub(super) struct Volumes {
@@ -98,21 +99,25 @@ fn require_source(change: &Change) -> Result<(), Failure> {
     Err(Failure::usage(subject, format!("its new source {source} does not exist")))
 }
 
-fn create_time(volume: &Volume) -> Value {
-    json!(volume.meta.as_ref().and_then(|meta| meta.create_time))
+/// A move or a restore gives a volume another uid, and records the first one.
+fn first_uid(volume: &Volume) -> &str {
+    let recorded = volume.status.as_ref().map(|status| &status.first_uid).filter(|uid| !uid.is_empty());
+    recorded.or(volume.meta.as_ref().map(|meta| &meta.uid)).map_or("", String::as_str)
 }
 
-/// A rename keeps a volume's uid, and a move or a restore its name and its time.
+/// Also if it was renamed.
 async fn find(api: &Api, state: &Value) -> Result<Option<Volume>, Failure> {
     let uid = text(&state["id"]);
-    let has_uid = |volume: &Volume| volume.meta.as_ref().is_some_and(|meta| meta.uid == uid);
     let named = api.get(GetVolumeRequest { name: text(&state["name"]).to_owned(), consistency: 0 }).await?;
-    if uid.is_empty()
-        || named.as_ref().is_some_and(|volume| has_uid(volume) || create_time(volume) == state["create_time"])
-    {
+    if uid.is_empty() || named.as_ref().is_some_and(|volume| first_uid(volume) == uid) {
         return Ok(named);
     }
-    Ok(api.list(ListVolumesRequest::default()).await?.volumes.into_iter().find(has_uid))
+    // The old data of a move has the same first uid, until it is deleted.
+    let is_meant = |volume: &Volume| {
+        first_uid(volume) == uid
+            && volume.status.as_ref().is_some_and(|status| status.phase() != VolumePhase::Deleting)
+    };
+    Ok(api.list(ListVolumesRequest::default()).await?.volumes.into_iter().find(is_meant))
 }
 
 async fn present_name(api: &Api, state: &Value) -> Result<Option<String>, Failure> {
@@ -136,8 +141,7 @@ impl Resource for Volumes {
     fn attributes(&self) -> Vec<Attribute> {
         let text = |name, description| Attribute::new(name, Type::Text, description);
         let mut all = vec![
-            text("id", "Its uid.").computed(),
-            text("create_time", "When it was created.").computed(),
+            text("id", "The uid that it was created with.").computed(),
             text("name", "Its name.").required(),
         ];
         let size = text("size", "Such as 20G. It can only grow.");
@@ -172,17 +176,13 @@ impl Resource for Volumes {
             return Err(Failure::usage(format!("volume/{}", meta.name), detail));
         }
         let mut own = size_and_pool(&volume);
-        own["id"] = meta.uid.into();
+        own["id"] = first_uid(&volume).into();
         own["name"] = meta.name.into();
-        own["create_time"] = create_time(&volume);
         Ok(Some(shown(&spec, own)))
     }
 
     async fn plan(&self, _api: Option<&Api>, change: &mut Change) -> Result<(), Failure> {
         self.spec(&change.planned)?;
-        if change.changes("pool") && !change.planned["pool"].is_null() {
-            change.planned["id"] = unknown();
-        }
         if self.are_images && change.prior["source"].is_null() {
             // An imported image does not know its source.
             let origin = ["source", "sha256"].map(AttributePath::of);
