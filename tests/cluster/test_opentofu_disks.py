@@ -411,3 +411,27 @@ def test_a_volume_is_not_mistaken_for_one_that_was_created_with_it(start_cluster
     tofu.apply()
     assert [found["meta"]["name"] for found in volumes() if found["spec"]["pool"] == "second"] == [old]
     assert {found["meta"]["name"] for found in volumes()} == set(created) - {new}
+
+
+def test_no_vm_is_destroyed_for_a_copy_of_an_image_on_another_node(start_cluster):
+    hosts = start_cluster("--hosts 3")
+    for host in ("hv1", "hv2", "hv3"):
+        hosts.local(f"exec {host} -- mkdir -p /var/lib/pvc/own")
+    pvc("storage pool add own --local-directory /var/lib/pvc/own")
+    wait_for("the pool", lambda: all("own" in pvc(f"node info {host}")["status"]["storage"]["pools"] for host in ("hv1", "hv2")))
+    make_image()
+    pvc("image add os image.raw --pool own")
+    volume("add ledger 2M --pool own --node hv2")
+    tofu = Tofu(HEADER + """
+        resource "pvc_vm" "a" {
+          name    = "a"
+          vcpus   = 1
+          memory  = "32M"
+          running = false
+          disks   = { root = { size = "4M", pool = "own", delete_with_vm = true }, data = { volume = "ledger" } }
+        }""")
+    tofu.apply()
+    tofu.edit('size = "4M"', 'image = "os"')
+    tofu.refuses("plan", "volume-on-node")
+    volume("move os shared")
+    assert "forces replacement" in tofu.apply()

@@ -1,9 +1,10 @@
 //! Asks the cluster what it has against the plan of a `pvc_vm`, and warns of restarts and deleted volumes. It changes nothing.
 
+use std::collections::BTreeMap;
 use std::iter::once;
 
 use pvc_model::written::listed;
-use pvc_proto::v1::{CreateVmRequest, Nic, UpdateVmRequest, Vm, VmSpec};
+use pvc_proto::v1::{CreateVmRequest, GetVolumeRequest, Nic, UpdateVmRequest, Vm, VmSpec};
 use serde_json::Value;
 use tonic::{Code, Status};
 
@@ -83,7 +84,37 @@ pub(super) async fn plan_creation(api: &Api, change: &Change) -> Result<(), Fail
     check_access(api, change).await?;
     let deleted = vm_devices::own_volumes(api, &vm, old).await?.deleted;
     vm_devices::refuse_impossible_disks(api, change, &deleted).await?;
+    refuse_scattered_disks(api, &vm, &spec, &deleted).await?;
     check_form(api, &known, beside(&vm, &deleted, spec), &LASTING_RULES).await
+}
+
+/// A local image is copied on its own node, which the VM may have left with its volumes. The dry run has none of those.
+async fn refuse_scattered_disks(
+    api: &Api,
+    old: &Vm,
+    spec: &VmSpec,
+    deleted: &[String],
+) -> Result<(), Failure> {
+    let mut by_node = BTreeMap::new();
+    for disk in &spec.disks {
+        let source = if disk.image.is_empty() { &disk.volume } else { &disk.image };
+        if deleted.contains(source) {
+            continue;
+        }
+        let found = api.get(GetVolumeRequest { name: source.clone(), consistency: 0 }).await?;
+        let stored = found.and_then(|volume| volume.spec).unwrap_or_default();
+        if !stored.node.is_empty() && (disk.pool.is_empty() || disk.pool == stored.pool) {
+            by_node.insert(stored.node, source);
+        }
+    }
+    if by_node.len() < 2 {
+        return Ok(());
+    }
+    let places = listed(by_node.iter().map(|(node, volume)| format!("{volume} on {node}")));
+    let detail = format!("its replacement needs local volumes of several nodes: {places}");
+    Err(Failure::usage(format!("vm/{}", name(old)), detail)
+        .rule("volume-on-node")
+        .help("move the image into a shared pool, or the VM to the image's node"))
 }
 
 /// The creation without the attributes that are known only after the apply. By then, `old` and its volumes are gone.
