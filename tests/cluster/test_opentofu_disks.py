@@ -435,3 +435,29 @@ def test_no_vm_is_destroyed_for_a_copy_of_an_image_on_another_node(start_cluster
     tofu.refuses("plan", "volume-on-node")
     volume("move os shared")
     assert "forces replacement" in tofu.apply()
+
+
+def test_no_plan_deletes_a_volume_that_it_copies(start_cluster):
+    start_cluster("--hosts 1")
+
+    def vm(name, disk):
+        settings = f'name = "{name}"\n vcpus = 1\n memory = "32M"\n running = false'
+        return f'resource "pvc_vm" "{name}" {{\n {settings}\n disks = {{ data = {{ {disk} }} }}\n}}\n'
+
+    def own(name, setting):
+        return f'resource "pvc_volume" "{name}" {{\n name = "{name}"\n {setting}\n}}\n'
+
+    old = vm("a", 'size = "2M", delete_with_vm = true') + own("ledger", 'size = "2M"')
+    tofu = Tofu(HEADER + old)
+    tofu.apply()
+    copies = [vm("b", 'image = "a-data"'), own("archive", 'clone_of = "ledger"')]
+    for copy in copies:
+        tofu.edit(old, copy)
+        tofu.refuses("plan", "this plan deletes it, and copies it")
+        tofu.edit(copy, old)
+    tofu.edit(old, old + "".join(copies))
+    tofu.run("plan -destroy")
+    tofu.apply()
+    tofu.edit(old, "")
+    tofu.apply()
+    assert [found["meta"]["name"] for found in volumes()] == ["archive", "b-data"]

@@ -3,7 +3,7 @@
 //! What must never happen here: an object was created or changed, and the answer's state does not have it.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use prost::Message;
@@ -57,6 +57,9 @@ pub(super) struct Provider {
     /// None: the provider's configuration is not known yet.
     api: RefCell<Option<Api>>,
     is_stopped: watch::Sender<bool>,
+    /// The volumes that the plans so far delete for good, and those that they copy.
+    deleted: RefCell<BTreeSet<String>>,
+    copied: RefCell<BTreeSet<String>>,
 }
 
 fn parse<Q: Message + Default>(request: Bytes) -> Result<Q, Status> {
@@ -80,6 +83,8 @@ impl Provider {
             kinds: resources::all().into_iter().map(kind).collect(),
             api: RefCell::default(),
             is_stopped: watch::Sender::new(false),
+            deleted: RefCell::default(),
+            copied: RefCell::default(),
         }
     }
 
@@ -211,6 +216,7 @@ impl Provider {
         if !change.planned.is_null() && change.planned != change.prior {
             outcome = kind.resource.plan(self.api().ok().as_ref(), &mut change).await;
         }
+        outcome = outcome.and_then(|()| self.refuse_deleted_source(kind, &change));
         if change.is_update() && change.replacing.is_empty() {
             kind.resource.note_staying(&change.prior);
         }
@@ -229,6 +235,20 @@ impl Provider {
             private: request.private,
             diagnostics: change.diagnostics,
         })
+    }
+
+    /// Nothing makes a destroy wait for a copy. Resources are planned in any order, so the later plan fails.
+    fn refuse_deleted_source(&self, kind: &Kind, change: &Change) -> Result<(), Failure> {
+        let (volumes, noted, opposed) = match change.planned.is_null() {
+            true => (kind.resource.deleted_volumes(&change.prior), &self.deleted, &self.copied),
+            false => (kind.resource.copied_volumes(change), &self.copied, &self.deleted),
+        };
+        noted.borrow_mut().extend(volumes.iter().cloned());
+        let Some(volume) = volumes.iter().find(|volume| opposed.borrow().contains(volume.as_str())) else {
+            return Ok(());
+        };
+        Err(Failure::usage(format!("volume/{volume}"), "this plan deletes it, and copies it")
+            .help("make the copy in one apply, and destroy its source in the next"))
     }
 
     async fn apply(&self, request: ChangeRequest) -> Result<ApplyResponse, Status> {

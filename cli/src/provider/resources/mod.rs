@@ -98,6 +98,16 @@ pub(super) trait Resource {
     /// Gets the state of an object whose plan keeps it. With `-replace`, the plan of its replacement follows at once.
     fn note_staying(&self, _state: &Value) {}
 
+    /// The volumes whose data a destroy of this object may delete.
+    fn deleted_volumes(&self, _state: &Value) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The volumes that a creation or an update copies.
+    fn copied_volumes(&self, _change: &Change) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Checks a creation or an update, and completes its plan. Without `api`, the provider's configuration is not known yet.
     async fn plan(&self, api: Option<&Api>, change: &mut Change) -> Result<(), Failure>;
 

@@ -115,6 +115,14 @@ impl Resource for Vms {
         self.states.note_staying(state);
     }
 
+    fn deleted_volumes(&self, state: &Value) -> Vec<String> {
+        vm_devices::deleted_volumes(state)
+    }
+
+    fn copied_volumes(&self, change: &Change) -> Vec<String> {
+        vm_devices::copied_volumes(change)
+    }
+
     async fn plan(&self, api: Option<&Api>, change: &mut Change) -> Result<(), Failure> {
         if change.prior.is_null() && self.states.note_replaced(&change.before)? {
             vm_devices::refuse_deleting_dropped_volumes(change)?;

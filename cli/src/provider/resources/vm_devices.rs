@@ -166,6 +166,22 @@ pub(super) fn added_volumes(change: &Change) -> Vec<String> {
     planned.filter(|name| name.parse::<Name>().is_ok() && !has_volume(&change.prior, name)).collect()
 }
 
+/// Those of the disks with `delete_with_vm`.
+pub(super) fn deleted_volumes(state: &Value) -> Vec<String> {
+    entries(&state["disks"])
+        .filter(|(_, disk)| disk[DELETE_WITH_VM] == true && disk["cdrom"] != true)
+        .map(|(key, disk)| volume_name(state, key, disk))
+        .collect()
+}
+
+/// The images of the disks that the VM does not have yet.
+pub(super) fn copied_volumes(change: &Change) -> Vec<String> {
+    entries(&change.planned["disks"])
+        .filter(|(key, disk)| !has_volume(&change.prior, &volume_name(&change.planned, key, disk)))
+        .filter_map(|(_, disk)| disk["image"].as_str().map(str::to_owned))
+        .collect()
+}
+
 /// A replacement deletes the old VM first, by the old state. One by `-replace` is planned as a creation.
 pub(super) fn refuse_losing_volumes(change: &Change) -> Result<(), Failure> {
     let old = if change.prior.is_null() { &change.before } else { &change.prior };

@@ -181,6 +181,16 @@ impl Resource for Volumes {
         Ok(Some(shown(&spec, own)))
     }
 
+    /// An image can be made from its source again, also by another resource of the same plan.
+    fn deleted_volumes(&self, state: &Value) -> Vec<String> {
+        state["name"].as_str().filter(|_| !self.are_images).map(str::to_owned).into_iter().collect()
+    }
+
+    fn copied_volumes(&self, change: &Change) -> Vec<String> {
+        let origin = change.planned["clone_of"].as_str().filter(|_| change.prior.is_null());
+        origin.map(str::to_owned).into_iter().collect()
+    }
+
     async fn plan(&self, _api: Option<&Api>, change: &mut Change) -> Result<(), Failure> {
         self.spec(&change.planned)?;
         if self.are_images && change.prior["source"].is_null() {
