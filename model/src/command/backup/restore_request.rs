@@ -29,6 +29,8 @@ pub struct RestorePlan {
     pub name: Name,
     pub target: Target,
     pub disks: Vec<RestoredDisk>,
+    /// For a restore over a VM: the volumes that it had when they were matched with the backup's disks.
+    pub matched_volumes: Option<Vec<Name>>,
     pub boot: Boot,
     pub course: RestoreCourse,
 }
@@ -249,6 +251,10 @@ fn over_vm(
     if plan.admin_only != vm.spec.admin_only {
         let detail = "only one of the VM and the backup is admin-only";
         return Err(Rejection::precondition("admin-only-apart", vm.subject(), detail));
+    }
+    if plan.matched_volumes.as_ref().is_some_and(|matched| vm.volume_names().ne(matched)) {
+        let detail = "its disks were changed while the backup was read";
+        return Err(Rejection::precondition("disk-of-vm", vm.subject(), detail).help("repeat the restore"));
     }
     for disk in &plan.disks {
         let is_its_own = vm.spec.disks.iter().any(|has| has.volume == disk.volume);

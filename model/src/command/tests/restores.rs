@@ -53,6 +53,7 @@ fn plan(backup: &str, target: RestoreTarget) -> RestorePlan {
             is_overlay: false,
             protected: false,
         }],
+        matched_volumes: None,
         boot: Boot::No,
         course: RestoreCourse {
             summary: format!("from backup {backup}"),
@@ -279,6 +280,19 @@ fn a_restore_over_a_vm_leaves_its_dead_host_if_it_replaces_all_local_disks() {
     cluster.unreachable("hv2");
     assert_eq!(nodes(cluster.clone(), whole), [name("hv1"), name("hv1")]);
     assert_eq!(nodes(cluster, plan_in_pools(&["fast"], |_| RestoreTarget::Disk)), [name("hv2")]);
+}
+
+#[test]
+fn a_restore_over_a_vm_is_refused_if_a_disk_was_renamed_since_its_plan() {
+    let mut cluster = with_repository();
+    cluster.ok(CreateVm { name: name("r"), spec: VmSpec { disks: vec![disk("r-0", MIB)], ..spec() } });
+    cluster.work_volumes();
+    let matched_volumes = Some(vec![name("r-0")]);
+    let replace =
+        restore(RestorePlan { matched_volumes, ..plan_in_pools(&["shared"], RestoreTarget::InPlace) });
+    cluster.clone().ok(replace.clone());
+    cluster.ok(RenameVolume { name: name("r-0"), new_name: name("other"), expected_revision: 0 });
+    assert_eq!(cluster.rule(replace), "disk-of-vm");
 }
 
 #[test]

@@ -83,6 +83,7 @@ fn restore(vm: &RestoredVm, boot: Boot) -> Command {
         name: name("a"),
         target: RestoreTarget::InPlace(vm.clone()),
         disks: vm.spec.disks.iter().enumerate().map(restored).collect(),
+        matched_volumes: None,
         boot,
         course: Default::default(),
     };
