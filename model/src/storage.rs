@@ -199,15 +199,17 @@ pub(crate) fn require_tpm_in_reach(world: &World, vm: &Vm) -> Result<(), Rejecti
     Ok(())
 }
 
-/// The node that deletes the stored state of the firmware of a VM that is off. This is its own node, or
-/// another one that has its pools. None: no node can do it now.
+/// The node that deletes the stored state of the firmware of a VM that is off. This is that of its first disk if that is local,
+/// its own node, or another one that has its pools. None: no node can do it now.
 pub fn forgetter<'w>(world: &'w World, vm: &Vm) -> Option<&'w Name> {
     let pools = Pools::of(world);
     let able = |node: &&Node| node.is_reachable() && node.status.leaving.is_none();
     let nodes = || world.nodes.values().map(|node| &**node).filter(able).map(|node| &node.meta.name);
     let own = nodes().find(|node| vm.placed_on(node));
     let has_pools = |node: &&Name| pools.lack_of(vm, node).is_none();
-    let chosen = own.filter(has_pools).or_else(|| nodes().find(has_pools)).or(own);
+    let first_disk = vm.spec.firmware_disk().and_then(|disk| world.volumes.get(&disk.volume));
+    let of_disk = nodes().find(|node| first_disk.is_some_and(|disk| disk.spec.node.as_ref() == Some(*node)));
+    let chosen = of_disk.or(own.filter(has_pools)).or_else(|| nodes().find(has_pools)).or(own);
     chosen.filter(|_| world.is_confirmed(vm))
 }
 

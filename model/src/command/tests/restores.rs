@@ -296,6 +296,19 @@ fn a_restore_over_a_vm_is_refused_if_a_disk_was_renamed_since_its_plan() {
 }
 
 #[test]
+fn the_node_of_its_local_disk_deletes_the_tpm_state_of_a_vm_that_has_never_run() {
+    let mut cluster = with_local_pool();
+    let disks = vec![Disk { create_bytes: MIB, ..Disk::new(name("r-0"), name("fast")) }];
+    cluster.ok(CreateVm {
+        name: name("r"),
+        spec: VmSpec { disks, tpm: true, home: Some(name("hv2")), ..spec() },
+    });
+    cluster.work_volumes();
+    cluster.ok(DeleteVm { name: name("r"), delete_volumes: true, expected_revision: 0 });
+    assert!(cluster.world.vms[&name("r")].placed_on(&name("hv2")));
+}
+
+#[test]
 fn no_restore_replaces_a_disk_whose_snapshot_a_backup_reads() {
     let mut cluster = with_repository();
     cluster.ok(SetCeph(Box::new(own("hv1"))));
