@@ -286,8 +286,7 @@ def test_ansible_keeps_an_attached_volume_after_a_restore(start_site):
     pvc("vm remove db --attached-volumes")
     pvc("backup restore db")
     for result in ansible.vm(absent | {"check": True}, absent):
-        assert_failed(result, "would delete root, data")
-    pvc("vm disk remove db data")
+        assert_failed(result, "would delete root, which")
     assert outcomes(ansible.vm(absent | {"delete_volumes": True}, present, absent)) == ["changed"] * 3
     assert volume_names() == ["data"]
 

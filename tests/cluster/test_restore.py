@@ -84,6 +84,20 @@ def test_the_backup_of_a_namesake_needs_its_id(hosts):
     hosts.holds("web", "first")
 
 
+def test_an_attached_volume_outlives_its_restored_vm_but_not_a_copy(hosts):
+    add_repository("vault")
+    volume("add data 4M")
+    pvc(f"vm create db {SMALL} --disk db-root:4M --disk data")
+    pvc("backup create db")
+    pvc("vm remove db --attached-volumes")
+
+    pvc("backup restore db")
+    pvc("backup restore db --as copy")
+    pvc("vm remove db")
+    pvc("vm remove copy")
+    assert [found["meta"]["name"] for found in volume("list")["volumes"]] == ["data"]
+
+
 def test_a_vm_gets_no_cd_or_network_by_its_name_alone(hosts):
     pvc(LAN)
     for file in ("first.iso", "second.iso"):

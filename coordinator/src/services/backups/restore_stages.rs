@@ -14,7 +14,7 @@ use super::catalog::{self, Subject, described};
 use super::choice::{Choice, passed_over};
 use super::driver::{own_caller, submit};
 use super::fit::Fitting;
-use super::history::{History, RepositoryArchive};
+use super::history::{Archive as _, History, RepositoryArchive};
 use super::job::{self, Job, detail, is_damage};
 use super::restore::{Options, Restorer, note_damage, report};
 use super::test;
@@ -67,7 +67,19 @@ impl Stages<'_> {
         if storage::remembers(vm) && vm.spec.firmware_disk().is_some() {
             self.write_firmware(vm).await?;
         }
+        if job.work.test().is_none() {
+            self.mark_attached(vm).await?;
+        }
         Ok(Some(BackupOutcome::Done(format!("from backup {}", short(backup)))))
+    }
+
+    /// A copy has another uid, and owns all its volumes.
+    async fn mark_attached(&self, vm: &Vm) -> Result<(), Status> {
+        let saved = RepositoryArchive::new(self.shared, self.repository).descriptor(self.backup).await?;
+        if saved.uid == Some(vm.uid()) && !saved.attached.is_empty() {
+            report(self.shared, RestoreStep::MarkAttached { vm: vm.uid(), volumes: saved.attached }).await?;
+        }
+        Ok(())
     }
 
     async fn copy(&self) -> Result<(), Status> {

@@ -1,12 +1,15 @@
 //! What the leader reports while it drives a restore, a rehearsal or the removal of several backups.
 
+use std::collections::BTreeSet;
+
 use super::restore_request::RestorePlan;
 use super::{fallback, rehearsal};
 use crate::backup::{DAMAGE_MAX, Repository, Salvage, Work};
 use crate::change::{Changes, Collection, Object};
 use crate::command::draft::Draft;
+use crate::command::storage::worker;
 use crate::context::Context;
-use crate::name::Name;
+use crate::name::{Name, Uid};
 use crate::network::Attachment;
 use crate::rejection::Rejection;
 use crate::task::{Task, TaskState};
@@ -22,6 +25,8 @@ pub enum RestoreStep {
     Scanned { task: Name, lost_bytes: u64, finding: String },
     /// The task goes on with an older backup.
     Resume { task: Name, plan: Box<RestorePlan> },
+    /// These restored volumes were not created with their VM, so they stay when it is removed.
+    MarkAttached { vm: Uid, volumes: BTreeSet<Name> },
     /// Creates the network that stands in for `attachment` in this rehearsal.
     Isolate { task: Name, attachment: Attachment },
     /// Deletes a task that has succeeded. Those of a large removal would push all others out of the history.
@@ -67,6 +72,15 @@ pub(super) fn decide(world: &World, step: &RestoreStep, context: &mut Context) -
             Ok(draft.finish())
         }
         RestoreStep::Resume { task, plan } => fallback::resume(world, task, plan, context),
+        RestoreStep::MarkAttached { vm, volumes } => {
+            let vm = world.vm_by_uid(*vm).ok_or_else(|| Rejection::not_found(format!("vm/{vm}")))?;
+            let mut draft =
+                Draft::new(world, format!("record the attached volumes of {}", vm.subject()), context);
+            for volume in world.volumes_of(vm).filter(|volume| volumes.contains(&volume.meta.name)) {
+                worker::change(&mut draft, volume, |volume| volume.status.made_with = None);
+            }
+            Ok(draft.finish())
+        }
         RestoreStep::Isolate { task, attachment } => rehearsal::isolate(world, task, attachment, context),
         RestoreStep::Forget { task } => {
             let mut draft = Draft::new(world, format!("forget task/{task}"), context);

@@ -6,15 +6,20 @@
 //! # web1-root.raw: 10737418240 bytes, CRC-32 1c291ca3
 //! vcpus: 2
 //! ```
+//! In a backup, `# attached: data` names a volume that stays when the VM is removed.
+//!
 //! A file of their own could be missing in a half-copied directory. Exports of older releases lack some or all of them.
 
+use std::collections::BTreeSet;
+
 use pvc_model::task::TaskFile;
-use pvc_model::{Uid, Vm};
+use pvc_model::{Name, Uid, Vm};
 use pvc_proto::spec_file::schema::Mismatch;
 use pvc_proto::{spec_file, v1};
 
 const UUID: &str = "# uuid: ";
 const MACHINE_TYPE: &str = "# machine type: ";
+const ATTACHED: &str = "# attached: ";
 const CHECKSUM: &str = " bytes, CRC-32 ";
 
 #[derive(Debug, PartialEq)]
@@ -24,6 +29,8 @@ pub struct Descriptor {
     pub machine_type: String,
     /// The files whose size is known. Their checksum may be empty.
     pub files: Vec<TaskFile>,
+    /// The volumes that were not created with the VM.
+    pub attached: BTreeSet<Name>,
 }
 
 impl Descriptor {
@@ -34,7 +41,8 @@ impl Descriptor {
             let (image, image_snapshot, pool) = Default::default();
             *disk = v1::Disk { image, image_snapshot, pool, create_bytes: 0, ..disk.clone() };
         }
-        Descriptor { spec, uid: Some(vm.uid()), machine_type: vm.machine_type.clone(), files }
+        let machine_type = vm.machine_type.clone();
+        Descriptor { spec, uid: Some(vm.uid()), machine_type, files, attached: BTreeSet::new() }
     }
 
     pub fn write(&self) -> Result<String, String> {
@@ -45,8 +53,9 @@ impl Descriptor {
             .files
             .iter()
             .map(|file| format!("# {}: {}{CHECKSUM}{}\n", file.name, file.size_bytes, file.crc32));
+        let attached = self.attached.iter().map(|volume| format!("{ATTACHED}{volume}\n"));
         let spec = spec_file::written::yaml(&self.spec).map_err(|error| error.to_string())?;
-        Ok(uid.into_iter().chain(machine).chain(files).chain([spec]).collect())
+        Ok(uid.into_iter().chain(machine).chain(files).chain(attached).chain([spec]).collect())
     }
 
     pub fn read(text: &str) -> Result<Self, Mismatch> {
@@ -63,6 +72,10 @@ impl Descriptor {
             uid: value(UUID).and_then(|uid| uid.parse().ok()),
             machine_type: value(MACHINE_TYPE).unwrap_or_default().to_owned(),
             files: text.lines().filter_map(file).collect(),
+            attached: text
+                .lines()
+                .filter_map(|line| line.strip_prefix(ATTACHED)?.trim().parse().ok())
+                .collect(),
         })
     }
 }
@@ -80,7 +93,7 @@ mod tests {
         /// Users' text may look like the comments.
         #[test]
         fn what_is_written_is_read_again(
-            lines in prop::collection::vec("# uuid: x|# a.raw: 5 bytes, CRC-32 00000000|[ -~]{0,20}", 0..4),
+            lines in prop::collection::vec("# uuid: x|# attached: a|# a.raw: 5 bytes, CRC-32 00000000|[ -~]{0,20}", 0..4),
             size_bytes: u64, bits: u128, crlf: bool,
         ) {
             let meta = [("note".to_owned(), lines.join("\n").trim().to_owned())].into();
@@ -90,6 +103,7 @@ mod tests {
                 uid: Some(Uid::from_random(bits)),
                 machine_type: "pc-q35-7.2".to_owned(),
                 files: vec![file],
+                attached: ["b".parse().unwrap()].into(),
             };
             let text = descriptor.write().unwrap();
             let text = if crlf { format!("\u{feff}{}", text.replace('\n', "\r\n")) } else { text };

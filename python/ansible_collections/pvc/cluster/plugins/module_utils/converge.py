@@ -193,7 +193,7 @@ class Convergence:
         self._outcome.after, self._outcome.changed = None, True
 
     def _refuse_volumes_of_unknown_origin(self) -> None:
-        """A restore or an import creates all volumes with the VM, also those that were only attached, to outlive it."""
+        """Exports and older backups do not say which volumes were only attached, to outlive the VM."""
         unexplained = (disk["volume"] for disk in self._vm["spec"]["disks"] if not (disk["image"] or disk["create_bytes"]))
         if volumes := [volume for volume in unexplained if self._api.goes_with_vm(volume)]:
             raise SettingError(
