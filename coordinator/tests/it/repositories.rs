@@ -58,7 +58,7 @@ async fn the_audit_log_about_a_vm_names_who_has_restored_over_it() {
         name: name("web1"),
         target: RestoreTarget::InPlace(RestoredVm { spec, machine_type: String::new() }),
         disks: Vec::new(),
-        matched_volumes: None,
+        matched: None,
         boot: Boot::No,
         course: Default::default(),
     };

@@ -75,7 +75,7 @@ use storage::snapshots::{Act, Request};
 
 pub use adopt::CountedGuest;
 pub use backup::{
-    BackupCommand, Outcome as BackupOutcome, RestorePlan, RestoreStep, RestoredDisk, RestoredVm,
+    BackupCommand, MatchedVm, Outcome as BackupOutcome, RestorePlan, RestoreStep, RestoredDisk, RestoredVm,
     Target as RestoreTarget, backed_up, is_discarded, stand_in,
 };
 pub use balance::BalancePlan;

@@ -209,7 +209,6 @@ impl Restorer<'_> {
         let summary =
             [format!("from backup {}", described(&backup))].into_iter().chain(notes.iter().cloned());
         let summary = clip(&summary.collect::<Vec<_>>().join("; "), SUMMARY_CHARS_MAX).into_owned();
-        let replaced = world.vms.get(&name).filter(|_| options.replace);
         let plan = RestorePlan {
             repository: self.repository.meta.name.clone(),
             backup: backup.id.clone(),
@@ -217,7 +216,7 @@ impl Restorer<'_> {
             name,
             target,
             disks,
-            matched_volumes: replaced.map(|vm| vm.volume_names().cloned().collect()),
+            matched: None,
             boot: options.boot.clone(),
             course: RestoreCourse { summary, has_notes: !notes.is_empty(), ..options.course.clone() },
         };

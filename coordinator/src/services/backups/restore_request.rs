@@ -1,6 +1,7 @@
 //! `RestoreBackup` and `PlanRestore`.
 
 use pvc_model::backup::{Boot, Fallback, RestoreCourse, Salvage};
+use pvc_model::command::MatchedVm;
 use pvc_model::{Rejection, feature};
 use pvc_proto::v1::{self, RestoreAction, RestorePart};
 use tonic::Status;
@@ -73,9 +74,13 @@ pub(super) async fn plan(
         let backup = choice.backup.clone();
         let options = options(request, &backup)?;
         let history = History { all: &all, archive: &archive };
-        let planned = Restorer { shared, caller, repository: &repository, history }
+        let mut planned = Restorer { shared, caller, repository: &repository, history }
             .plan(&subject, choice, &options)
             .await;
+        if let Ok(Planned { plan, .. }) = &mut planned {
+            let replaced = world.vms.get(&plan.name).filter(|_| request.replace);
+            plan.matched = replaced.map(|vm| MatchedVm::of(&world, vm));
+        }
         let Some(failure) = planned.as_ref().err().filter(|failure| is_damage(failure)) else {
             return planned;
         };

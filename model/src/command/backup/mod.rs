@@ -17,7 +17,7 @@ pub use create::backed_up;
 pub use fallback::is_discarded;
 pub use rehearsal::stand_in;
 pub use restore::RestoredVm;
-pub use restore_request::{RestorePlan, RestoredDisk, Target};
+pub use restore_request::{MatchedVm, RestorePlan, RestoredDisk, Target};
 pub use restore_steps::RestoreStep;
 
 use super::draft::Draft;

@@ -1,5 +1,7 @@
 //! Begins a restore: checks it, and stores the new volumes.
 
+use std::collections::BTreeMap;
+
 use super::rehearsal;
 use super::restore::{RESTORING, RestoredVm, exchange};
 use crate::backup::{Boot, Repository, RestoreCourse, RestoreMode, Work, short};
@@ -29,10 +31,24 @@ pub struct RestorePlan {
     pub name: Name,
     pub target: Target,
     pub disks: Vec<RestoredDisk>,
-    /// For a restore over a VM: the volumes that it had when they were matched with the backup's disks.
-    pub matched_volumes: Option<Vec<Name>>,
+    /// For a restore over a VM.
+    pub matched: Option<MatchedVm>,
     pub boot: Boot,
     pub course: RestoreCourse,
+}
+
+/// A VM and its volumes as they were when they were matched with a backup and its disks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MatchedVm {
+    uid: Uid,
+    volumes: BTreeMap<Name, Uid>,
+}
+
+impl MatchedVm {
+    pub fn of(world: &World, vm: &Vm) -> Self {
+        let volumes = world.volumes_of(vm).map(|volume| (volume.meta.name.clone(), volume.backup_uid()));
+        MatchedVm { uid: vm.uid(), volumes: volumes.collect() }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -252,8 +268,8 @@ fn over_vm(
         let detail = "only one of the VM and the backup is admin-only";
         return Err(Rejection::precondition("admin-only-apart", vm.subject(), detail));
     }
-    if plan.matched_volumes.as_ref().is_some_and(|matched| vm.volume_names().ne(matched)) {
-        let detail = "its disks were changed while the backup was read";
+    if plan.matched.as_ref().is_some_and(|matched| *matched != MatchedVm::of(&world, vm)) {
+        let detail = "it or its disks were changed while the backup was read";
         return Err(Rejection::precondition("disk-of-vm", vm.subject(), detail).help("repeat the restore"));
     }
     for disk in &plan.disks {

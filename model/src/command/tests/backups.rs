@@ -215,7 +215,7 @@ fn a_disk_is_replaced_only_by_a_complete_one() {
                 is_overlay: false,
                 protected: false,
             }],
-            matched_volumes: None,
+            matched: None,
             boot: Boot::No,
             course: Default::default(),
         };
@@ -310,7 +310,7 @@ fn a_replaced_volume_continues_its_own_backups() {
                 is_overlay,
                 protected: false,
             }],
-            matched_volumes: None,
+            matched: None,
             boot: Boot::No,
             course: Default::default(),
         };

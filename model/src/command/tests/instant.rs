@@ -55,7 +55,7 @@ fn restore_disks(c: &mut Cluster, vm: &str, volumes: &[&str], pool: &str, boot: 
         name: name(vm),
         target,
         disks,
-        matched_volumes: None,
+        matched: None,
         boot,
         course: Default::default(),
     };

@@ -10,7 +10,7 @@ use crate::backup::{
 };
 use crate::command::Command::*;
 use crate::command::{
-    BackupCommand, BackupOutcome, ClusterPatch, Fate, NetworkCommand, RestorePlan, RestoreStep,
+    BackupCommand, BackupOutcome, ClusterPatch, Fate, MatchedVm, NetworkCommand, RestorePlan, RestoreStep,
     RestoreTarget, RestoredDisk, RestoredVm, SavedSettings, is_discarded, stand_in,
 };
 use crate::network::fabric::Peer;
@@ -53,7 +53,7 @@ fn plan(backup: &str, target: RestoreTarget) -> RestorePlan {
             is_overlay: false,
             protected: false,
         }],
-        matched_volumes: None,
+        matched: None,
         boot: Boot::No,
         course: RestoreCourse {
             summary: format!("from backup {backup}"),
@@ -283,16 +283,20 @@ fn a_restore_over_a_vm_leaves_its_dead_host_if_it_replaces_all_local_disks() {
 }
 
 #[test]
-fn a_restore_over_a_vm_is_refused_if_a_disk_was_renamed_since_its_plan() {
+fn a_restore_over_a_vm_is_refused_if_its_disks_have_changed_since_the_plan() {
     let mut cluster = with_repository();
     cluster.ok(CreateVm { name: name("r"), spec: VmSpec { disks: vec![disk("r-0", MIB)], ..spec() } });
     cluster.work_volumes();
-    let matched_volumes = Some(vec![name("r-0")]);
-    let replace =
-        restore(RestorePlan { matched_volumes, ..plan_in_pools(&["shared"], RestoreTarget::InPlace) });
+    let matched = Some(MatchedVm::of(&cluster.world, &cluster.world.vms[&name("r")]));
+    let replace = restore(RestorePlan { matched, ..plan_in_pools(&["shared"], RestoreTarget::InPlace) });
     cluster.clone().ok(replace.clone());
     cluster.ok(RenameVolume { name: name("r-0"), new_name: name("other"), expected_revision: 0 });
-    assert_eq!(cluster.rule(replace), "disk-of-vm");
+    assert_eq!(cluster.rule(replace.clone()), "disk-of-vm");
+
+    cluster.ok(DeleteVm { name: name("r"), delete_volumes: false, expected_revision: 0 });
+    cluster.ok(CreateVm { name: name("r"), spec: VmSpec { disks: vec![disk("r-0", MIB)], ..spec() } });
+    cluster.work_volumes();
+    assert_eq!(cluster.rule(replace), "disk-of-vm", "only the names are the same");
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn restore(vm: &RestoredVm, boot: Boot) -> Command {
         name: name("a"),
         target: RestoreTarget::InPlace(vm.clone()),
         disks: vm.spec.disks.iter().enumerate().map(restored).collect(),
-        matched_volumes: None,
+        matched: None,
         boot,
         course: Default::default(),
     };

@@ -445,7 +445,7 @@ fn restore_plan(subject: Name, target: RestoreTarget, volumes: Vec<Name>, boot: 
         name: subject,
         target,
         disks: volumes.into_iter().enumerate().map(disk).collect(),
-        matched_volumes: None,
+        matched: None,
         boot,
         course: Default::default(),
     };
