@@ -97,6 +97,12 @@ def test_an_attached_volume_outlives_its_restored_vm_but_not_a_copy(hosts):
     pvc("vm remove copy")
     assert [found["meta"]["name"] for found in volume("list")["volumes"]] == ["data"]
 
+    volume("remove data")
+    pvc(f"vm create db {SMALL}")
+    pvc(f"backup restore db@{ids('db')[0]} --replace")
+    pvc("vm remove db")
+    assert [found["meta"]["name"] for found in volume("list")["volumes"]] == ["data"]
+
 
 def test_a_vm_gets_no_cd_or_network_by_its_name_alone(hosts):
     pvc(LAN)

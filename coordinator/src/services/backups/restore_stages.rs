@@ -1,7 +1,7 @@
 //! Does the stages of a restore that need a host or the repository.
 
 use futures::future::try_join_all;
-use pvc_model::backup::{BackupTask, Fallback, Repository, RestoreCourse, Salvage, Work, short};
+use pvc_model::backup::{BackupTask, Fallback, Repository, RestoreCourse, RestoreMode, Salvage, Work, short};
 use pvc_model::command::{BackupCommand, BackupOutcome, RestoreStep, is_discarded};
 use pvc_model::task::{self, TaskFile};
 use pvc_model::volume::VolumePhase;
@@ -64,19 +64,21 @@ impl Stages<'_> {
         if task.stage == Work::REPLACE_STAGE {
             return self.replace(vm).await.map(|()| None);
         }
-        if storage::remembers(vm) && vm.spec.firmware_disk().is_some() {
-            self.write_firmware(vm).await?;
-        }
         if job.work.test().is_none() {
             self.mark_attached(vm).await?;
+        }
+        if storage::remembers(vm) && vm.spec.firmware_disk().is_some() {
+            self.write_firmware(vm).await?;
         }
         Ok(Some(BackupOutcome::Done(format!("from backup {}", short(backup)))))
     }
 
-    /// A copy has another uid, and owns all its volumes.
+    /// A copy owns all its volumes.
     async fn mark_attached(&self, vm: &Vm) -> Result<(), Status> {
         let saved = RepositoryArchive::new(self.shared, self.repository).descriptor(self.backup).await?;
-        if saved.uid == Some(vm.uid()) && !saved.attached.is_empty() {
+        let is_in_place = matches!(self.job.work, Work::Restore { mode: RestoreMode::InPlace, .. });
+        let is_copy = !is_in_place && saved.uid != Some(vm.uid());
+        if !is_copy && !saved.attached.is_empty() {
             report(self.shared, RestoreStep::MarkAttached { vm: vm.uid(), volumes: saved.attached }).await?;
         }
         Ok(())

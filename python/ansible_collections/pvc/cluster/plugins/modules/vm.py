@@ -64,8 +64,8 @@ options:
   delete_volumes:
     description:
       - With C(absent), delete the volumes that were created with the VM, as C(pvc vm remove) does. Other volumes always stay.
-      - These are the volumes that a disk's C(image) or C(create_bytes) has made, also later, and all that were restored or imported
-        with the VM.
+      - These are the volumes that a disk's C(image) or C(create_bytes) has made, also later. After an import, or a restore from
+        a backup of 0.2.0, they are all its volumes.
       - Without this option they are deleted too, but the module fails if some were restored or imported.
     type: bool
   url:
