@@ -81,18 +81,14 @@ impl DirectoryStorage {
     pub(super) fn delete_all(&self, volume: Uid) -> Result<(), StorageError> {
         // If another host is still working on it, it finds that its file is gone, and gives up.
         self.remove_parts(&format!(".{volume}"));
-        let list = |error| self.failed("list the volumes", 0)(error);
         let (of_it, snapshot_of_it) = (format!("{volume}."), format!("{volume}@"));
-        for entry in std::fs::read_dir(&*self.directory).map_err(list)? {
-            let entry = entry.map_err(list)?;
-            let name = entry.file_name().to_string_lossy().into_owned();
+        let files = self.files(|name| {
             let ours = name.ends_with(".raw") || name.ends_with(".next");
             // With a snapshot there may be the state of a VM too.
-            if name.starts_with(&snapshot_of_it) || ours && name.starts_with(&of_it) {
-                self.remove(&entry.path())?;
-            }
-        }
-        Ok(())
+            name.starts_with(&snapshot_of_it) || ours && name.starts_with(&of_it)
+        })?;
+        self.forget_memory_for(&files)?;
+        files.iter().try_for_each(|file| self.remove(file))
     }
 
     pub(super) fn volumes(&self) -> Result<Vec<StoredVolume>, StorageError> {

@@ -105,6 +105,15 @@ impl DirectoryStorage {
         self.memories_of(vm)?.iter().try_for_each(|path| self.remove(path))
     }
 
+    /// Deletes the memory for a next start that needs one of these files of a disk.
+    pub(super) fn forget_memory_for(&self, disk_files: &[PathBuf]) -> Result<(), StorageError> {
+        for id in disk_files.iter().filter_map(|file| request_in(file)) {
+            let ending = format!(".{id}.memory");
+            self.files(|name| name.ends_with(&ending))?.iter().try_for_each(|path| self.remove(path))?;
+        }
+        Ok(())
+    }
+
     fn memories_of(&self, vm: Uid) -> Result<Vec<PathBuf>, StorageError> {
         self.files(|name| name.starts_with(&format!("{vm}.")) && name.ends_with(".memory"))
     }
@@ -116,7 +125,7 @@ impl DirectoryStorage {
         self.remove(&self.memory_path(volume, snapshot))
     }
 
-    fn files(&self, wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>, StorageError> {
+    pub(super) fn files(&self, wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>, StorageError> {
         let failed = |error| self.failed("list the files", 0)(error);
         let mut found = Vec::new();
         for entry in std::fs::read_dir(&*self.directory).map_err(failed)? {
@@ -131,7 +140,11 @@ impl DirectoryStorage {
 
 /// The request by which a disk has got its present content from a snapshot.
 fn request_of(disk: &DiskSource) -> Option<Uid> {
-    disk.file()?.file_stem()?.to_str()?.split_once('.')?.1.parse().ok()
+    request_in(disk.file()?)
+}
+
+fn request_in(file: &Path) -> Option<Uid> {
+    file.file_stem()?.to_str()?.split_once('.')?.1.parse().ok()
 }
 
 fn is_unwritten(disk: &DiskSource) -> bool {
@@ -195,6 +208,18 @@ mod tests {
         let left: Vec<_> =
             std::fs::read_dir(directory.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
         assert_eq!(left, [".pvc-pool-shared"]);
+    }
+
+    #[tokio::test]
+    async fn memory_that_no_start_has_taken_goes_with_its_disk() {
+        let (directory, pool, name) = with_snapshot().await;
+        back(&pool, 1, &name, 70).await;
+        pool.roll_back(uid(1), &name, uid(71), 0, &Work::unattended()).await.unwrap();
+        let memory = directory.path().join(format!("{}.{}.memory", uid(VM), uid(70)));
+        pool.delete(uid(2)).await.unwrap();
+        assert!(memory.exists());
+        pool.delete(uid(1)).await.unwrap();
+        assert!(!memory.exists());
     }
 
     #[tokio::test]
