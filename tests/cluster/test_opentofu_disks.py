@@ -454,7 +454,9 @@ def test_no_plan_deletes_a_volume_that_it_copies(start_cluster):
     for copy in copies:
         tofu.edit(old, copy)
         tofu.refuses("plan", "this plan deletes it, and copies it")
-        tofu.edit(copy, old)
+        tofu.edit(copy, old + copy)
+        tofu.refuses("plan -replace=pvc_vm.a -replace=pvc_volume.ledger", "this plan deletes it, and copies it")
+        tofu.edit(old + copy, old)
     tofu.edit(old, old + "".join(copies))
     tofu.run("plan -destroy")
     tofu.apply()

@@ -57,7 +57,7 @@ pub(super) struct Provider {
     /// None: the provider's configuration is not known yet.
     api: RefCell<Option<Api>>,
     is_stopped: watch::Sender<bool>,
-    /// The volumes that the plans so far delete for good, and those that they copy.
+    /// The volumes that the plans so far delete, and those that they copy.
     deleted: RefCell<BTreeSet<String>>,
     copied: RefCell<BTreeSet<String>>,
 }
@@ -239,14 +239,21 @@ impl Provider {
 
     /// Nothing makes a destroy wait for a copy. Resources are planned in any order, so the later plan fails.
     fn refuse_deleted_source(&self, kind: &Kind, change: &Change) -> Result<(), Failure> {
-        let (volumes, noted, opposed) = match change.planned.is_null() {
-            true => (kind.resource.deleted_volumes(&change.prior), &self.deleted, &self.copied),
-            false => (kind.resource.copied_volumes(change), &self.copied, &self.deleted),
+        let deleted = if change.planned.is_null() {
+            kind.resource.deleted_volumes(&change.prior)
+        } else if change.prior.is_null() {
+            // Every replacement is planned as a creation too.
+            kind.resource.deleted_volumes(&change.before)
+        } else {
+            Vec::new()
         };
-        noted.borrow_mut().extend(volumes.iter().cloned());
-        let Some(volume) = volumes.iter().find(|volume| opposed.borrow().contains(volume.as_str())) else {
-            return Ok(());
-        };
+        let copied = kind.resource.copied_volumes(change);
+        let mut all_deleted = self.deleted.borrow_mut();
+        let mut all_copied = self.copied.borrow_mut();
+        all_deleted.extend(deleted.iter().cloned());
+        all_copied.extend(copied.iter().cloned());
+        let is_both = |volume: &&String| all_deleted.contains(*volume) && all_copied.contains(*volume);
+        let Some(volume) = deleted.iter().chain(&copied).find(is_both) else { return Ok(()) };
         Err(Failure::usage(format!("volume/{volume}"), "this plan deletes it, and copies it")
             .help("make the copy in one apply, and destroy its source in the next"))
     }
