@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use pvc_client::{Connection, coordinator_address};
+use pvc_model::feature::FIRST_UIDS;
 use pvc_proto::call::{Call, ListAnswer, ListRequest};
-use pvc_proto::v1::Task;
+use pvc_proto::v1::{GetClusterStatusRequest, Task};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -49,7 +50,17 @@ impl Api {
         ]
     }
 
-    pub fn connect(config: &Value) -> Result<Self, Failure> {
+    /// Below this feature level, a volume that moves would vanish from the state.
+    pub async fn connect(config: &Value) -> Result<Self, Failure> {
+        let api = Self::of(config)?;
+        if api.call(GetClusterStatusRequest {}).await?.level < FIRST_UIDS {
+            let detail = "the provider needs release 0.3.0 on all nodes";
+            return Err(Failure::new(Exit::Refused, "cluster", detail).help("pvc cluster upgrade"));
+        }
+        Ok(api)
+    }
+
+    fn of(config: &Value) -> Result<Self, Failure> {
         let given = |name: &str| config[name].as_str().map(str::to_owned);
         let refuse = |detail: &str| Failure::usage("provider pvc", detail);
         let Some(addresses) = config["coordinators"].as_array() else {

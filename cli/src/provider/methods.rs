@@ -92,7 +92,7 @@ impl Provider {
         Ok(match method {
             "GetProviderSchema" => self.schemas().encode_to_vec(),
             "ValidateProviderConfig" | "ValidateResourceConfig" | "ValidateDataResourceConfig" => Vec::new(),
-            "ConfigureProvider" => self.configure(parse(request)?)?.encode_to_vec(),
+            "ConfigureProvider" => self.configure(parse(request)?).await?.encode_to_vec(),
             "UpgradeResourceState" => self.upgrade(parse(request)?)?.encode_to_vec(),
             "ReadResource" => self.read(parse(request)?).await?.encode_to_vec(),
             "ReadDataSource" => self.read_data(parse(request)?).await?.encode_to_vec(),
@@ -131,9 +131,10 @@ impl Provider {
         }
     }
 
-    fn configure(&self, request: ConfigRequest) -> Result<ConfigureResponse, Status> {
+    async fn configure(&self, request: ConfigRequest) -> Result<ConfigureResponse, Status> {
         let config = decode(request.config.as_ref())?;
-        let connected = is_wholly_known(&config).then(|| Api::connect(&config)).transpose();
+        let connected =
+            if is_wholly_known(&config) { Api::connect(&config).await.map(Some) } else { Ok(None) };
         let failure = connected.map(|api| self.api.replace(api)).err();
         Ok(ConfigureResponse { diagnostics: failure.into_iter().map(Diagnostic::from).collect() })
     }
