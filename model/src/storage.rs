@@ -199,8 +199,8 @@ pub(crate) fn require_tpm_in_reach(world: &World, vm: &Vm) -> Result<(), Rejecti
     Ok(())
 }
 
-/// The node that deletes the stored state of the firmware of a VM that is off. This is that of its first disk if that is local,
-/// its own node, or another one that has its pools. None: no node can do it now.
+/// The node that deletes the stored state of the firmware of a VM that is off. In order of preference: the node of its first
+/// disk in a local pool, its own node, any node that has its pools. None: no node can do it now.
 pub fn forgetter<'w>(world: &'w World, vm: &Vm) -> Option<&'w Name> {
     let pools = Pools::of(world);
     let able = |node: &&Node| node.is_reachable() && node.status.leaving.is_none();

@@ -13,7 +13,7 @@ from .process import TIMEOUT, RigError, pvc
 from .servers import free_port, gateway
 
 COLLECTION = CHECKOUT / "python/ansible_collections/pvc/cluster"
-# Those that the manual tells its readers to export.
+# Ansible's environment variables from docs/ansible.md, so that the tests run with the same settings as users.
 SETTINGS = dict(re.findall(r"export (ANSIBLE_\w+)=(\S+)", (CHECKOUT / "docs/ansible.md").read_text()))
 
 

@@ -6,9 +6,9 @@
 //! # web1-root.raw: 10737418240 bytes, CRC-32 1c291ca3
 //! vcpus: 2
 //! ```
-//! In a backup, `# attached: data` names a volume that stays when the VM is removed.
-//!
 //! A file of their own could be missing in a half-copied directory. Exports of older releases lack some or all of them.
+//!
+//! In a backup, `# attached: data` names a volume that stays when the VM is removed.
 
 use std::collections::BTreeSet;
 
