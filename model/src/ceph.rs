@@ -176,6 +176,23 @@ pub fn monitor_subject(node: &Name) -> String {
     format!("node/{node}/monitor")
 }
 
+/// The monitor to remove from Ceph's map, which has `monitors`. Those in `quorum` answer.
+///
+/// That of a former coordinator stays while it answers, until all coordinators have theirs. That of a lost standby goes, because the
+/// others would need it for a majority after the next failure. Its node makes a new one when it is back.
+pub fn surplus_monitor<'m>(world: &World, monitors: &'m [String], quorum: &[String]) -> Option<&'m String> {
+    let answers = |name: &str| quorum.iter().any(|monitor| monitor == name);
+    let coordinators = || world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator);
+    let is_complete = coordinators().all(|node| answers(node.meta.name.as_str()));
+    let is_surplus = |name: &str| match coordinators().find(|node| node.meta.name.as_str() == name) {
+        Some(node) => node.spec.standby && !node.is_reachable() && !answers(name) && monitors.len() > 3,
+        None => is_complete || !answers(name),
+    };
+    // After a restore, its host may not have joined yet.
+    let is_awaited = |name: &str| name.parse().is_ok_and(|name| world.awaits(&name));
+    monitors.iter().find(|name| is_surplus(name) && !is_awaited(name))
+}
+
 /// Whether the leader gets no answer from the monitors. Then no fault names those that are down.
 pub fn is_unreachable(world: &World) -> bool {
     world.faults.keys().any(|name| name.as_str() == "ceph.unreachable")
@@ -185,8 +202,13 @@ pub fn is_unreachable(world: &World) -> bool {
 /// quorum, nobody marks the host's OSDs as down. If it has none, the next failed disk would do that; this counts only from three
 /// monitors on, because fewer never have one to spare.
 pub fn vm_blocked_without<'w>(world: &'w World, node: &Name) -> Option<&'w Vm> {
-    let monitors = || world.nodes.values().filter(|any| any.spec.role == NodeRole::Coordinator);
-    let is_one_of_several = monitors().count() >= 3 && monitors().any(|any| any.meta.name == *node);
+    let coordinators = || world.nodes.values().filter(|any| any.spec.role == NodeRole::Coordinator);
+    let is_one_of_several = coordinators().count() >= 3 && coordinators().any(|any| any.meta.name == *node);
+    let unlisted = world.faults.values().find(|fault| fault.meta.name.as_str() == "ceph.mon-missing");
+    let is_listed = |any: &Node| {
+        unlisted.is_none_or(|fault| !fault.affected.contains_key(&monitor_subject(&any.meta.name)))
+    };
+    let monitors = || coordinators().filter(|any| is_listed(any));
     let ceph =
         world.ceph().filter(|ceph| ceph.is_own() && (is_one_of_several || ceph.hosts.all.contains(node)))?;
     let stays = |other: &Node| {

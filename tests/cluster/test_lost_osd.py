@@ -1,4 +1,4 @@
-"""OSDs that are broken, or whose host was given up and starts again."""
+"""OSDs and monitors that are broken, or whose host was given up and starts again."""
 
 import json
 import os
@@ -94,3 +94,25 @@ def test_an_osd_stays_out_although_ceph_had_marked_it_out_before(start_cluster):
     site.revive()
     wait_for("its start", lambda: mapped()["up"], every=2)
     assert not mapped()["in"]
+
+
+def test_lost_standbys_do_not_count_for_the_majority_of_monitors(start_cluster):
+    site = start_cluster("--ceph --hosts 5 --voters 5")
+
+    def monitors():
+        status = json.loads(site.ceph("ceph quorum_status --connect-timeout 20 --format json"))
+        return {monitor["name"]: monitor["name"] in status["quorum_names"] for monitor in status["monmap"]["mons"]}
+
+    def kill(host):
+        site.local(f"kill {host} --what host")
+        site.dead.add(host)
+
+    for host in ("hv4", "hv5"):
+        pvc(f"cluster voter standby {host}")
+    for host in ("hv4", "hv5"):
+        kill(host)
+        wait_for(f"the monitor of {host} is dropped", lambda host=host: host not in monitors(), every=2)
+    kill("hv3")
+    wait_for("two monitors are a majority", lambda: monitors() == {"hv1": True, "hv2": True, "hv3": False}, every=2)
+    site.revive()
+    wait_for("all have a monitor again", lambda: list(monitors().values()) == [True] * 5, every=2)

@@ -1,12 +1,12 @@
-//! Looks after the cluster's Ceph: reports what is wrong with it, notes that it has begun, forgets the monitors of nodes that
-//! are no coordinators, and keeps it from copying the data of a host that is only away for maintenance. It also completes a
+//! Looks after the cluster's Ceph: reports what is wrong with it, notes that it has begun, forgets the monitors of former
+//! coordinators and lost standbys, and keeps it from copying the data of a host that is only away for maintenance. It also completes a
 //! rotation of the keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pvc_model::ceph::old_key_holders;
+use pvc_model::ceph::{old_key_holders, surplus_monitor};
 use pvc_model::ceph_upgrade::too_old;
 use pvc_model::change::Collection;
 use pvc_model::node::NodeRole;
@@ -95,18 +95,9 @@ impl CephCare {
     /// What Ceph itself must know of the nodes.
     async fn teach(&self, world: &World, ceph: &Ceph<'_>, report: &Report) -> Result<(), CephError> {
         spare_away_hosts(world, ceph, report).await?;
-        let coordinators = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator);
-        let coordinators: Vec<String> = coordinators.map(|node| node.meta.name.to_string()).collect();
-        // A monitor that still runs stays until all coordinators have theirs.
-        let complete = coordinators.iter().all(|name| report.monitors.contains(name));
-        let goes =
-            |name: &&String| !coordinators.contains(name) && (complete || !report.monitors.contains(name));
-        // After a restore, its host may not have joined yet.
-        let is_awaited = |name: &str| name.parse().is_ok_and(|name| world.awaits(&name));
-        let mut monitors = ceph.monitors().await?;
-        monitors.retain(|name| !is_awaited(name));
-        if let Some(monitor) = monitors.iter().find(goes) {
-            tracing::info!(monitor, "removing the monitor of a host that is no coordinator");
+        let monitors = ceph.monitors().await?;
+        if let Some(monitor) = surplus_monitor(world, &monitors, &report.monitors) {
+            tracing::info!(monitor, "removing the monitor of a former coordinator or a lost standby");
             ceph.remove_monitor(monitor).await?;
         }
         // The manager creates its pool at any time.
@@ -165,13 +156,13 @@ fn missing_monitors(world: &World, report: &Report) -> Vec<String> {
     missing.map(|node| pvc_model::ceph::monitor_subject(&node.meta.name)).collect()
 }
 
-/// Ceph does not miss a monitor that has never joined.
-fn unjoined_monitors(world: &World, report: &Report) -> Option<Problem> {
+/// Ceph does not miss a monitor that is not in its map, which has `monitors`.
+fn unjoined_monitors(world: &World, report: &Report, monitors: &[String]) -> Option<Problem> {
     let coordinators = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator);
-    let missing: Vec<_> = coordinators
-        .filter(|node| node.is_reachable() && !report.monitors.contains(&node.meta.name.to_string()))
-        .collect();
+    let missing: Vec<_> =
+        coordinators.filter(|node| !monitors.contains(&node.meta.name.to_string())).collect();
     let described = missing.iter().map(|node| match too_old(world, node, &report.monitors) {
+        _ if !node.is_reachable() => format!("{} (until that node is back)", node.meta.name),
         Some(why) => format!("{} ({why})", node.meta.name),
         None => node.meta.name.to_string(),
     });
@@ -242,11 +233,9 @@ impl Controller for CephCare {
             if let Some(report) = report.as_ref().ok().filter(|_| stored.is_own() && stored.founder.is_none())
             {
                 found.extend(report.dead_osds().map(|problem| (OSD_DEAD.to_owned(), problem)));
-                if !found.contains_key("mon-down") {
-                    found.extend(
-                        unjoined_monitors(&world, report)
-                            .map(|problem| (MONITOR_MISSING.to_owned(), problem)),
-                    );
+                if let Ok(monitors) = ceph.monitors().await {
+                    let unjoined = unjoined_monitors(&world, report, &monitors);
+                    found.extend(unjoined.map(|problem| (MONITOR_MISSING.to_owned(), problem)));
                 }
                 let moved = self.mover.advance(&self.coordinator, &world, &ceph, report).await;
                 for (fault, step) in

@@ -1,9 +1,10 @@
 //! The cluster's Ceph and its pools.
 
 use crate::bmc::Sealed;
-use crate::ceph::{Ceph, CephFacts, OsdHosts, holds_all_disks, old_key_holders};
+use crate::ceph::{Ceph, CephFacts, OsdHosts, holds_all_disks, old_key_holders, surplus_monitor};
 use crate::command::Command::*;
 use crate::name::Uid;
+use crate::node::{NodeRole, Reachability};
 use crate::pool::{PoolKind, PoolSpec};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::VmSpec;
@@ -206,6 +207,51 @@ fn a_monitor_that_is_down_counts_for_failures_and_for_hosts_without_osds() {
     });
     assert!(waiting(&c).contains("monitors have no quorum"), "{}", waiting(&c));
     assert!(crate::ceph::vm_blocked_without(&c.world, &name("hv3")).is_some());
+}
+
+/// hv1 to hv3 vote, and hv4 is an unreachable standby.
+fn with_lost_standby() -> Cluster {
+    let mut cluster = Cluster::newest(&["hv1", "hv2", "hv3", "hv4"]);
+    run_a_vm_in_ceph(&mut cluster);
+    for (number, node) in cluster.world.nodes.clone().values().enumerate() {
+        let mut node = crate::Node::clone(node);
+        node.spec.role = NodeRole::Coordinator;
+        node.spec.standby = node.meta.name.as_str() == "hv4";
+        node.status.member_id = number as u64 + 1;
+        cluster.put(crate::Object::Node(node));
+    }
+    cluster.ok(SetReachability { node: name("hv4"), reachability: Reachability::Unreachable });
+    cluster
+}
+
+#[test]
+fn only_the_monitor_of_a_lost_standby_is_dropped_and_three_stay() {
+    let mut cluster = with_lost_standby();
+    let surplus = |cluster: &Cluster, monitors: &str, quorum: &str| {
+        let list = |names: &str| Vec::from_iter(names.split(' ').map(str::to_owned));
+        surplus_monitor(&cluster.world, &list(monitors), &list(quorum)).cloned().unwrap_or_default()
+    };
+    assert_eq!(surplus(&cluster, "hv1 hv2 hv3 hv4", "hv1 hv2 hv3"), "hv4");
+    assert_eq!(surplus(&cluster, "hv1 hv2 hv3 hv4", "hv1 hv2 hv4"), "", "only its daemon is away");
+    assert_eq!(surplus(&cluster, "hv1 hv2 hv4", "hv1 hv2"), "");
+    cluster.ok(SetReachability { node: name("hv4"), reachability: Reachability::Reachable });
+    assert_eq!(surplus(&cluster, "hv1 hv2 hv3 hv4", "hv1 hv2 hv3"), "", "its monitor is starting");
+    cluster.ok(SetReachability { node: name("hv3"), reachability: Reachability::Unreachable });
+    assert_eq!(surplus(&cluster, "hv1 hv2 hv3 hv4", "hv1 hv2 hv4"), "", "it votes");
+}
+
+#[test]
+fn a_monitor_counts_for_the_majority_until_it_is_known_to_be_dropped() {
+    let mut cluster = with_lost_standby();
+    assert!(crate::ceph::vm_blocked_without(&cluster.world, &name("hv3")).is_some());
+    cluster.ok(RaiseFault {
+        name: name("ceph.mon-missing"),
+        subject: "storage/ceph".to_owned(),
+        message: String::new(),
+        help: String::new(),
+        affected: ["node/hv4/monitor".to_owned()].into(),
+    });
+    assert!(crate::ceph::vm_blocked_without(&cluster.world, &name("hv3")).is_none());
 }
 
 #[test]
