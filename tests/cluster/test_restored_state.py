@@ -94,3 +94,17 @@ def test_a_move_does_not_take_over_the_mirror_of_a_forgotten_task(start_cluster)
     pvc("vm stop web")
     volume("export root moved")
     assert Path("moved").read_bytes() == Path("root").read_bytes()
+
+
+def test_a_migration_ends_the_mirror_of_a_forgotten_task(start_cluster):
+    hosts = start_cluster("--hosts 2")
+    make_disk("root", 8 * MIB, 4, MIB)
+    volume("import root root --pool shared")
+    pvc("vm create web --vcpus 1 --memory 32M --disk root")
+    pvc("vm start web --node hv1")
+    hosts.local("exec hv1 virsh blockcopy web vda /var/lib/libvirt/qemu/forgotten --format raw --transient-job --wait")
+    hosts.local("exec hv1 virsh metadata web --live --uri urn:parallelvirtualcluster:mirror:1 --key pvcmirror --set <mirror/>")
+    pvc("vm migrate web --node hv2 --method live")
+    pvc("vm stop web")
+    volume("export root migrated")
+    assert Path("migrated").read_bytes() == Path("root").read_bytes()

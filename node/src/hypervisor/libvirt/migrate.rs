@@ -22,6 +22,7 @@ use virt::sys;
 use super::connection::Connection;
 use super::events::Notices;
 use super::jobs::{self, Job};
+use super::threads::CallError;
 use crate::hypervisor::{MigrateError, MigrationOrder, MigrationReport, xml};
 use crate::storage::DiskSource;
 
@@ -142,6 +143,10 @@ fn prepare(
             return Err(MigrateError::Failed { detail: "it is still being received here".to_owned() });
         }
     }
+    super::mirror::end_forgotten(&domain).map_err(|error| match error {
+        CallError::Libvirt(error) => failed(error),
+        CallError::Said(error) => MigrateError::Failed { detail: error.to_string() },
+    })?;
     super::ownership::reclaim_disks(&domain).map_err(failed)?;
     let here = domain.get_xml_desc(XML_MIGRATABLE).map_err(failed)?;
     let is_paused = domain.get_state().map_err(failed)?.0 == sys::VIR_DOMAIN_PAUSED;

@@ -34,10 +34,7 @@ pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<
         xml::mirror_job(&document, &mirror.from)
             .map_err(|source| CallError::Said(HypervisorError::Render { uid, source }))
     };
-    let mark = match domain.get_metadata(ELEMENT, Some(MARK), LIVE) {
-        Err(error) if error.code() == ErrorNumber::NoDomainMetadata => String::new(),
-        mark => mark?,
-    };
+    let mark = read_mark(domain)?;
     let is_own = mark.contains(&format!("\"{}\"", mirror.task));
     let disk = read()?;
     match (mirror.phase, disk) {
@@ -104,6 +101,29 @@ pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<
     }
     release(domain, &mark)?;
     Ok(MirrorProgress::Done)
+}
+
+/// Ends the mirror of a task that a recovery or a restore of the cluster has forgotten, because libvirt migrates no guest
+/// beside it. Only for a task that excludes the moves of all its disks.
+pub(super) fn end_forgotten(domain: &Domain) -> Result<(), CallError> {
+    let mark = read_mark(domain)?;
+    if mark.is_empty() {
+        return Ok(());
+    }
+    let targets =
+        xml::mirrored_targets(&domain.get_xml_desc(0)?).map_err(|error| refused(&error.to_string()))?;
+    for target in targets {
+        end(domain, &target, 0)?;
+    }
+    release(domain, &mark)
+}
+
+/// Empty: there is none.
+fn read_mark(domain: &Domain) -> Result<String, Error> {
+    match domain.get_metadata(ELEMENT, Some(MARK), LIVE) {
+        Err(error) if error.code() == ErrorNumber::NoDomainMetadata => Ok(String::new()),
+        mark => mark,
+    }
 }
 
 /// Resumes the guest if a mirror has paused it, and removes the mark.

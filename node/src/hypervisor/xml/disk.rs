@@ -115,6 +115,16 @@ pub fn mirror_job(document: &str, source: &DiskSource) -> Result<Option<(String,
     }))
 }
 
+/// The names in the guest of all disks that have a mirror.
+pub fn mirrored_targets(document: &str) -> Result<Vec<String>, RenderError> {
+    let mut root = live::parse(document)?;
+    let disks = root.find_or_add("devices").elements_mut().filter(|device| device.name() == "disk");
+    Ok(disks
+        .filter(|disk| disk.find("mirror").is_some())
+        .filter_map(|disk| Some(read(disk)?.target))
+        .collect())
+}
+
 /// What a disk is mirrored to. libvirt gives it the disk's cache mode.
 pub fn mirror_target(source: &DiskSource) -> Result<String, RenderError> {
     let mut disk = Element::new("disk");
