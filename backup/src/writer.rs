@@ -78,15 +78,19 @@ pub fn store(repository: &Repository, job: StoreJob, channel: &mut Channel<'_>) 
     let id = catalog::save(repository, &backup, tree, marks)?;
     let (read, stored) = (show_bytes(read_bytes), show_bytes(blobs.packer.stored_bytes));
     let mut summary = format!("backup {}: {read} read, {stored} stored", short(&id));
+    let mut expiry_error = String::new();
     match catalog
         .refresh()
         .and_then(|()| retention::after(&catalog, &Backup { id: id.clone(), ..backup }, &approval))
     {
         Ok(0) => {}
         Ok(expired) => summary += &format!(", {expired} expired"),
-        Err(error) => summary += &format!("; old backups were not removed: {error}"),
+        Err(error) => {
+            summary += &format!("; old backups were not removed: {error}");
+            expiry_error = error.to_string();
+        }
     }
-    Ok(JobResult { id, summary, missed_changes, ..JobResult::default() })
+    Ok(JobResult { id, summary, missed_changes, expiry_error, ..JobResult::default() })
 }
 
 fn instructions(backup: &Backup) -> String {

@@ -85,6 +85,7 @@ pub const KINDS: &[&str] = &[
     "backup-failed",
     "backup-incomplete",
     "backup-copy",
+    "backup-expiry",
     "backup-maintenance",
     "backup-time",
     "backup-tracking",

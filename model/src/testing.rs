@@ -1,5 +1,6 @@
 //! A small cluster for tests of decisions. Commands and reports change its state.
 
+use crate::backup::StoredBackup;
 use crate::change::{Changes, Object};
 use crate::command::{
     Command, MigrationEvent, MigrationReport, NetworkCommand, VmReport, VolumeReport, decide,
@@ -27,6 +28,10 @@ pub fn spec() -> VmSpec {
 
 pub fn disk(volume: &str, create_bytes: u64) -> Disk {
     Disk { create_bytes, ..Disk::new(name(volume), name("shared")) }
+}
+
+pub fn stored(id: &str) -> StoredBackup {
+    StoredBackup { id: id.to_owned(), ..StoredBackup::default() }
 }
 
 /// A command that creates a bridged network with this number.

@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub use keep::{Keep, KeepError};
 pub use maintenance::{LastCopy, Maintenance, Runs};
 pub use plan::{BackupPlan, DAY_SECONDS, DAYS, PlanCopy, PlanSpec, Slots};
-pub use record::{BackupRecord, GoodBackup, LastBackup, Series};
+pub use record::{BackupRecord, GoodBackup, LastBackup, Series, StoredBackup};
 pub use restore::{BackupFilter, ClusterRestore, Fallback, Rehearsal, RestoreCourse, Salvage};
 pub use test::{RestoreTest, TestCriteria, TestRun, Verdict};
 pub use work::{BackupTask, Boot, RestoreMode, Work};

@@ -32,6 +32,8 @@ pub struct Series {
     pub missed_changes: bool,
     /// How many attempts since the last good one could not read a disk.
     pub read_failures: u32,
+    /// Why the last good backup could not remove the expired ones.
+    pub expiry_error: String,
 }
 
 /// The good backup of a series.
@@ -47,6 +49,16 @@ pub struct LastBackup<'w> {
 pub struct GoodBackup {
     pub id: String,
     pub time: Timestamp,
+}
+
+/// What a host reports when it has listed a new backup.
+#[derive(Clone, Debug, Default)]
+pub struct StoredBackup {
+    pub id: String,
+    /// For the task's message.
+    pub summary: String,
+    pub missed_changes: bool,
+    pub expiry_error: String,
 }
 
 impl BackupRecord {

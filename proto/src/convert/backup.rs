@@ -221,6 +221,7 @@ impl From<&BackupRecord> for v1::BackupRecord {
             attempts: series.attempts,
             task: series.task.to_string(),
             missed_changes: series.missed_changes,
+            expiry_error: series.expiry_error.clone(),
             read_failures: series.read_failures,
         };
         v1::BackupRecord {
@@ -248,6 +249,7 @@ impl TryFrom<&v1::BackupRecord> for BackupRecord {
                 attempts: wire.attempts,
                 task: at.field("task").name(&wire.task)?,
                 missed_changes: wire.missed_changes,
+                expiry_error: wire.expiry_error.clone(),
                 read_failures: wire.read_failures,
             })
         };

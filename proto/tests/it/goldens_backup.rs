@@ -143,6 +143,7 @@ fn record() {
         attempts: 2,
         task: name("4711"),
         missed_changes: false,
+        expiry_error: String::new(),
         read_failures: 0,
     };
     let series = vec![Series { plan: None, good: None, ..planned.clone() }, planned];

@@ -1,7 +1,7 @@
 //! Lets a host write the backup of a VM or a volume.
 
 use pvc_model::backup::schedule::reader;
-use pvc_model::backup::{BackupPlan, BackupTask, Keep, Repository, Work};
+use pvc_model::backup::{BackupPlan, BackupTask, Keep, Repository, StoredBackup, Work};
 use pvc_model::command::{BackupOutcome, backed_up, task_snapshot};
 use pvc_model::task::Subject;
 use pvc_model::{Name, Rejection, Task, Volume, World};
@@ -159,11 +159,12 @@ pub(super) async fn run(
     require_unchanged(&world, name)?;
     job.send(approval(&world, repository, plan)).await;
     let result = job.collect().await?.result;
-    Ok(BackupOutcome::Stored {
+    Ok(BackupOutcome::Stored(StoredBackup {
         id: result.id,
         summary: result.summary,
         missed_changes: result.missed_changes,
-    })
+        expiry_error: result.expiry_error,
+    }))
 }
 
 #[cfg(test)]

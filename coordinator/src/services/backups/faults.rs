@@ -12,7 +12,7 @@ use pvc_model::{Command, Meta, Name, Timestamp, Volume, World};
 use super::{slots, state};
 use crate::core::controllers::{Finding, fault_commands, fault_name};
 
-const KINDS: [&str; 14] = [
+const KINDS: [&str; 15] = [
     "repository",
     "repository-key",
     "backup-damaged",
@@ -22,6 +22,7 @@ const KINDS: [&str; 14] = [
     "backup-failed",
     "backup-incomplete",
     "backup-copy",
+    "backup-expiry",
     "backup-maintenance",
     "backup-time",
     "backup-tracking",
@@ -234,7 +235,26 @@ fn of_plan(world: &World, plan: &BackupPlan, slots: Slots, now: Timestamp) -> im
     let overdue = finding("backup-overdue", "it has no current backup of", &overdue);
     let failed = finding("backup-failed", "it could not back up", &failed);
     let incomplete = of_selection(world, plan, slots).or_else(|| of_foreign_disks(world, plan));
-    [overdue, failed, incomplete, of_copies(world, plan, slots, now)].into_iter().flatten()
+    [overdue, failed, incomplete, of_copies(world, plan, slots, now), of_expiry(world, plan)]
+        .into_iter()
+        .flatten()
+}
+
+/// The backups succeed, so the repository would fill up unnoticed.
+fn of_expiry(world: &World, plan: &BackupPlan) -> Option<Finding> {
+    let mut names = Vec::new();
+    let mut cause = "";
+    for object in covered(world, plan) {
+        let series = world.series_of_plan(object.meta().uid, plan);
+        if let Some(series) = series.filter(|series| !series.expiry_error.is_empty()) {
+            names.push(object.meta().name.to_string());
+            cause = &series.expiry_error;
+        }
+    }
+    let message = format!("it could not remove the old backups of {}: {cause}", some(&names, ", "));
+    let help = format!("repair the cause, then: pvc backup plan run {}", plan.meta.name);
+    Finding::new(fault_name("backup-expiry", &plan.meta.name), plan.subject(), message, help)
+        .if_affecting(names)
 }
 
 /// A restore of the cluster pauses all plans, and a pause is easily forgotten.
@@ -271,19 +291,24 @@ mod tests {
     use super::super::testing::{meta, name, plan, repository, uid, vm, world};
     use super::*;
 
-    /// The message of `backup-failed` after one attempt. `state`: None if its task has left the history.
-    fn fault_after(state: Option<TaskState>, message: &str) -> Option<String> {
-        let now = Timestamp(100_000);
-        let series = Series {
+    fn series(attempted: Timestamp, attempts: u32) -> Series {
+        Series {
             repository: name("vault"),
             plan: Some(name("nightly")),
             good: None,
-            attempted: now,
-            attempts: u32::from(state != Some(TaskState::Succeeded)),
+            attempted,
+            attempts,
             task: name("last"),
             missed_changes: false,
             read_failures: 0,
-        };
+            expiry_error: String::new(),
+        }
+    }
+
+    /// The message of `backup-failed` after one attempt. `state`: None if its task has left the history.
+    fn fault_after(state: Option<TaskState>, message: &str) -> Option<String> {
+        let now = Timestamp(100_000);
+        let series = series(now, u32::from(state != Some(TaskState::Succeeded)));
         let record = BackupRecord { meta: meta(&uid(1).to_string(), 2, 1), series: vec![series], test: None };
         let mut world = world([Object::Vm(vm(meta("web", 1, 1), &[])), Object::BackupRecord(record)]);
         if let Some(state) = state {
@@ -310,6 +335,18 @@ mod tests {
             }
             _ => None,
         })
+    }
+
+    #[test]
+    fn an_expiry_that_has_failed_is_a_fault() {
+        let is_raised = |expiry_error: &str| {
+            let series = Series { expiry_error: expiry_error.to_owned(), ..series(Timestamp(1), 0) };
+            let record =
+                BackupRecord { meta: meta(&uid(1).to_string(), 2, 1), series: vec![series], test: None };
+            let world = world([Object::Vm(vm(meta("web", 1, 1), &[])), Object::BackupRecord(record)]);
+            of_expiry(&world, &plan("vault", "7d", 1)).is_some()
+        };
+        assert!(is_raised("snapshots/ab: permission denied") && !is_raised(""));
     }
 
     #[test]

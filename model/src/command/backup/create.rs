@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::record;
 use super::view::count_read_failure;
 use crate::backup::schedule::may_be_view;
-use crate::backup::{BackupTask, Repository, Work};
+use crate::backup::{BackupTask, Repository, StoredBackup, Work};
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
 use crate::command::storage::volume_checks::{
@@ -190,15 +190,9 @@ pub(super) fn fail_to_read(draft: &mut Draft<'_>, task: &Task, why: &str) {
 }
 
 /// The backup is listed in the repository, so a cancellation comes too late.
-pub(super) fn finish(
-    draft: &mut Draft<'_>,
-    task: &Task,
-    job: &BackupTask,
-    (id, missed_changes): (&str, bool),
-    summary: &str,
-) {
+pub(super) fn finish(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, stored: &StoredBackup) {
     let Work::Create { plan, off_at, .. } = job.work.clone() else { return };
-    let mut summary = summary.to_owned();
+    let mut summary = stored.summary.clone();
     let left_out =
         draft.world.vm_by_uid(task.subject.uid()).map(|vm| vm.spec.foreign_disks()).unwrap_or_default();
     if !left_out.is_empty() {
@@ -207,7 +201,7 @@ pub(super) fn finish(
     let kind = Work::Create { plan, off_at, summary }.kind(&job.repository, job.files.clone());
     let task = Task { kind, cancel_requested: false, ..task.clone() };
     draft.put_task(task.clone());
-    record::success(draft, &task, &job.repository, id, missed_changes);
+    record::success(draft, &task, &job.repository, stored);
     for volume in export::volumes(&draft.world, &task) {
         bases::keep(draft, &task.meta.name, &volume);
     }

@@ -24,7 +24,7 @@ use super::draft::Draft;
 use super::storage::overlay;
 use crate::backup::{
     BackupTask, Boot, Damage, GoodBackup, Inventory, LastCopy, PlanSpec, RepositorySpec, RestoreTest,
-    Verdict, Work,
+    StoredBackup, Verdict, Work,
 };
 use crate::bmc::Sealed;
 use crate::change::{Changes, Object};
@@ -160,11 +160,7 @@ pub enum Outcome {
         last: Option<LastCopy>,
         summary: String,
     },
-    Stored {
-        id: String,
-        summary: String,
-        missed_changes: bool,
-    },
+    Stored(StoredBackup),
     /// With the node that has a screenshot.
     Tested(Verdict, String, Option<Name>),
     Locked {
@@ -286,9 +282,7 @@ fn end(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, outcome: &Outcome) 
             restore::firmware_written(draft, task, job, message)
         }
         (_, Outcome::Done(message)) => repository::end(draft, task, job, TaskState::Succeeded, message),
-        (_, Outcome::Stored { id, summary, missed_changes }) => {
-            create::finish(draft, task, job, (id, *missed_changes), summary)
-        }
+        (_, Outcome::Stored(stored)) => create::finish(draft, task, job, stored),
         (_, Outcome::Tested(verdict, why, node)) => {
             test::conclude(draft, task, job, Some(*verdict), why, node.clone())
         }

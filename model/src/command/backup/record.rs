@@ -1,6 +1,6 @@
 //! Keeps the records of each object's last backups.
 
-use crate::backup::{BackupRecord, GoodBackup, RestoreTest, Series};
+use crate::backup::{BackupRecord, GoodBackup, RestoreTest, Series, StoredBackup};
 use crate::change::{Changes, Collection, Object};
 use crate::command::draft::Draft;
 use crate::command::storage::bases;
@@ -9,6 +9,9 @@ use crate::fault;
 use crate::name::{Name, Uid};
 use crate::task::{Task, TaskState};
 use crate::world::World;
+use crate::written::clip;
+
+const ERROR_CHARS_MAX: usize = 300;
 
 fn edit_record(
     draft: &mut Draft<'_>,
@@ -68,6 +71,7 @@ pub(super) fn attempt(
         task: task.clone(),
         missed_changes: old.as_ref().is_some_and(|old| old.missed_changes),
         read_failures: old.as_ref().map_or(0, |old| old.read_failures),
+        expiry_error: old.as_ref().map(|old| old.expiry_error.clone()).unwrap_or_default(),
         good: old.and_then(|old| old.good),
     };
     edit(draft, object, |series| {
@@ -83,16 +87,17 @@ fn is_miss_acknowledged(world: &World, object: Uid, repository: &Name) -> bool {
     })
 }
 
-pub(super) fn success(draft: &mut Draft<'_>, task: &Task, repository: &Name, id: &str, missed_changes: bool) {
+pub(super) fn success(draft: &mut Draft<'_>, task: &Task, repository: &Name, stored: &StoredBackup) {
     // A new backup does not make the earlier ones right, so somebody must have seen the fault.
     let is_acknowledged = is_miss_acknowledged(&draft.world, task.subject.uid(), repository);
     edit(draft, task.subject.uid(), |all| {
         for series in all.iter_mut().filter(|series| series.repository == *repository) {
             series.missed_changes &= !is_acknowledged;
             if series.task == task.meta.name {
-                series.good = Some(GoodBackup { id: id.to_owned(), time: task.started });
+                series.good = Some(GoodBackup { id: stored.id.clone(), time: task.started });
                 series.attempts = 0;
-                series.missed_changes |= missed_changes;
+                series.missed_changes |= stored.missed_changes;
+                series.expiry_error = clip(&stored.expiry_error, ERROR_CHARS_MAX).into_owned();
                 series.read_failures = 0;
             }
         }

@@ -1,14 +1,14 @@
 //! When a backup may be listed, and that a restore keeps the old disks until the new ones are complete.
 
 use super::saved_vms::{MIB, begin, settle, with_vm};
-use crate::backup::{Boot, Damage, RepositorySpec, Work};
+use crate::backup::{Boot, Damage, RepositorySpec, StoredBackup, Work};
 use crate::bmc::Sealed;
 use crate::command::Command::*;
 use crate::command::{
     BackupCommand, BackupOutcome, RestorePlan, RestoreTarget, RestoredDisk, VolumeReport, backed_up,
 };
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
-use crate::testing::{Cluster, disk, name, spec};
+use crate::testing::{Cluster, disk, name, spec, stored};
 use crate::vm::{Disk, ObservedPhase, Vm, VmSpec};
 use crate::volume::{VolumePhase, VolumeSpec};
 use crate::{Command, Name};
@@ -152,10 +152,7 @@ fn every_end_of_a_backup_deletes_its_snapshot() {
         assert_eq!(c.rule(back_up()), "one-backup");
         assert!(c.world.volumes.values().all(|it| it.status.snapshots.len() == 1));
         c.ok(match wanted {
-            Succeeded => end(
-                &task,
-                BackupOutcome::Stored { id: "cd".into(), summary: String::new(), missed_changes: false },
-            ),
+            Succeeded => end(&task, BackupOutcome::Stored(stored("cd"))),
             Failed => end(&task, BackupOutcome::Failed("full".into())),
             _ => CancelTask { name: task.clone() },
         });
@@ -168,11 +165,32 @@ fn every_end_of_a_backup_deletes_its_snapshot() {
 }
 
 #[test]
+fn a_failed_expiry_is_remembered_until_the_next_good_backup() {
+    let mut cluster = with_repository();
+    cluster.running_as_made("a", "hv1");
+    let remembered =
+        |cluster: &Cluster| cluster.world.backup_series(cluster.vm("a").uid())[0].expiry_error.clone();
+    let mut before = "";
+    for error in ["denied", ""] {
+        let task = begin(&mut cluster, back_up());
+        settle(&mut cluster, &task);
+        assert_eq!(remembered(&cluster), before);
+        cluster.ok(end(
+            &task,
+            BackupOutcome::Stored(StoredBackup { expiry_error: error.into(), ..stored("cd") }),
+        ));
+        assert_eq!(settle(&mut cluster, &task).0, Succeeded);
+        assert_eq!(remembered(&cluster), error);
+        before = error;
+    }
+}
+
+#[test]
 fn missed_changes_are_remembered_until_their_fault_is_acknowledged() {
     let remembers = |c: &mut Cluster, missed_changes: bool| {
         let task = begin(c, back_up());
         settle(c, &task);
-        c.ok(end(&task, BackupOutcome::Stored { id: "cd".into(), summary: String::new(), missed_changes }));
+        c.ok(end(&task, BackupOutcome::Stored(StoredBackup { missed_changes, ..stored("cd") })));
         assert_eq!(settle(c, &task).0, Succeeded);
         c.world.backup_series(c.vm("a").uid())[0].missed_changes
     };
@@ -291,8 +309,8 @@ fn a_replaced_volume_continues_its_own_backups() {
         let backup = BackupCommand::BackUpVolume { name: name("x"), repository: name("vault"), plan: None };
         let task = begin(&mut cluster, backup.into());
         settle(&mut cluster, &task);
-        let stored = BackupOutcome::Stored { id: "cd".into(), summary: String::new(), missed_changes: false };
-        cluster.ok(end(&task, stored));
+        let outcome = BackupOutcome::Stored(stored("cd"));
+        cluster.ok(end(&task, outcome));
         assert_eq!(settle(&mut cluster, &task).0, Succeeded);
 
         cluster.ok(CreateVm { name: name("b"), spec: VmSpec { disks: vec![disk("x", 0)], ..spec() } });

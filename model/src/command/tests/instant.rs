@@ -13,7 +13,7 @@ use crate::feature::OURS;
 use crate::node::{NodeFacts, NodeRole, Reachability};
 use crate::pool::{Pool, PoolKind, PoolSpec};
 use crate::task::TaskState::{Cancelled, Failed, Succeeded};
-use crate::testing::{Cluster, disk, name, spec};
+use crate::testing::{Cluster, disk, name, spec, stored};
 use crate::vm::{ObservedPhase, VmSpec};
 use crate::volume::{Volume, VolumePhase};
 use crate::{Command, Name};
@@ -304,10 +304,7 @@ fn no_base_is_older_than_a_rollback() {
         rolls_back.then(|| c.ok(RollBackVolume { volume: name("data"), snapshot: name("s") }));
         c.work_volumes();
         c.work_volumes();
-        c.ok(end(
-            &task,
-            BackupOutcome::Stored { id: "cd".into(), summary: String::new(), missed_changes: false },
-        ));
+        c.ok(end(&task, BackupOutcome::Stored(stored("cd"))));
         assert_eq!(settle(&mut c, &task).0, Succeeded);
         ["root", "data"].map(|volume| {
             let status = &c.world.volumes[&name(volume)].status;
@@ -334,10 +331,7 @@ fn a_backup_of_a_stopped_vm_does_not_end_its_export() {
     c.now += 1;
     let task = begin(&mut c, back_up());
     settle(&mut c, &task);
-    c.ok(end(
-        &task,
-        BackupOutcome::Stored { id: "cd".into(), summary: String::new(), missed_changes: false },
-    ));
+    c.ok(end(&task, BackupOutcome::Stored(stored("cd"))));
     assert_eq!(settle(&mut c, &task).0, Succeeded);
     assert_eq!(c.world.volumes[&name("root")].status.backup_bases.len(), 1);
     crate::command::exported_vm(&c.world, &c.world.tasks[&export]).unwrap();

@@ -443,6 +443,7 @@ fn two_plans_do_not_repeat_each_others_failed_tests() {
         attempts: 0,
         task: name("last"),
         missed_changes: false,
+        expiry_error: String::new(),
         read_failures: 0,
     };
     let all = [series("older", HOUR), series("newer", 2 * HOUR)];

@@ -9,7 +9,7 @@ use crate::command::{
 };
 use crate::disk_move::{DiskMovePhase, DiskMoveReport};
 use crate::task::TaskKind;
-use crate::testing::Cluster;
+use crate::testing::{Cluster, stored};
 use crate::vm::{CloudInitResult, Migration, MigrationPhase, Observed, ObservedPhase};
 use crate::volume::{RollBackPhase, VolumePhase};
 use crate::{Command, Name, Task, Vm, Volume, World};
@@ -166,7 +166,7 @@ fn job(world: &World, task: &Task) -> Option<Command> {
         }
         (Work::Create { .. }, _) => {
             backed_up(world, task).ok()?;
-            BackupOutcome::Stored { id: "cd".into(), summary: String::new(), missed_changes: false }
+            BackupOutcome::Stored(stored("cd"))
         }
         (Work::Restore { mode: RestoreMode::InPlace, .. }, Work::REPLACE_STAGE) => {
             let pool = &world.volumes_of_task(&name).next()?.spec.pool;
