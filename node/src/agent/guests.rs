@@ -94,7 +94,8 @@ impl Agent {
         self.endings
             .retain(|uid, _| self.memories.get(uid).is_some_and(|memory| memory.flush == Flush::Checking));
         let trouble = |(uid, memory): (&Uid, &VmMemory)| {
-            let why = memory.trouble(now).or_else(|| self.hangs.io_trouble(*uid))?;
+            let of_move = || self.hangs.move_trouble(self.view.vms.get(uid)?);
+            let why = memory.trouble(now).or_else(|| self.hangs.io_trouble(*uid)).or_else(of_move)?;
             Some((*uid, clip(why, STALLED_CHARS_MAX).into_owned()))
         };
         self.facts.storage.stalled = self.memories.iter().filter_map(trouble).take(STALLED_MAX).collect();

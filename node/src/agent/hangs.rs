@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use pvc_model::disk_move::DiskMovePhase;
 use pvc_model::hang::Hang;
 use pvc_model::plan::is_short_of_memory;
 use pvc_model::storage::StorageHealth;
@@ -25,6 +26,9 @@ const BLOCKED_MAX: usize = 2000;
 /// A guest keeps a broken file open after a remount, and its file system may have become read-only.
 const IO_ERRORS: &str =
     "its disk has returned I/O errors, so it may be unable to write; repair the storage, then restart the VM";
+
+/// The VM is not blocked, because its host must not be fenced for a copy.
+const HUNG_COPY: &str = "its writes wait for the move of its disk, whose target pool does not answer";
 
 const LOW_MEMORY: &str = "it has almost no available memory, so the kernel may soon kill a guest";
 pub(super) const NO_KVM: &str = "it has no /dev/kvm: enable virtualization in its BIOS or UEFI settings";
@@ -110,6 +114,15 @@ impl Hangs {
     /// For users, if the guest has had I/O errors.
     pub fn io_trouble(&self, uid: Uid) -> Option<&'static str> {
         self.io_errors.get(&uid)?.has_any.then_some(IO_ERRORS)
+    }
+
+    /// For users, if QEMU mirrors the guest's writes into a pool that hangs.
+    pub fn move_trouble(&self, vm: &Vm) -> Option<&'static str> {
+        let disk_move = vm
+            .disk_move
+            .as_ref()
+            .filter(|now| matches!(now.phase, DiskMovePhase::Copying | DiskMovePhase::Aborting))?;
+        self.silent_pools.get(&disk_move.to.pool)?.is_hung().then_some(HUNG_COPY)
     }
 
     pub fn record_pools(&mut self, checks: &BTreeMap<Name, pool_checks::PoolCheck>) {

@@ -25,6 +25,8 @@ pub struct PoolFaults {
     pub copy: Duration,
     /// Why the pool can't be used.
     pub unusable: Option<String>,
+    /// The check of the pool takes this long, as if it hung.
+    pub check_timeout: Option<Duration>,
     /// This many of the next requests fail with an I/O error. If `lie` is set, requests that change something take
     /// effect nevertheless.
     pub fail: u32,
@@ -165,6 +167,10 @@ impl Pool {
 #[async_trait]
 impl StorageDriver for FakeStorage {
     async fn identify(&self, _: &Proof) -> Result<String, StorageError> {
+        let timeout = self.pool.lock().faults.check_timeout;
+        if let Some(timeout) = timeout {
+            tokio::time::sleep(timeout).await;
+        }
         let pool = self.pool.lock();
         match &pool.faults.unusable {
             Some(detail) => {

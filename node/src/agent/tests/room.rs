@@ -41,6 +41,27 @@ fn assert_given_up(lab: &Lab, fast: &FakeStorage, words: &str) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_guest_whose_copy_hangs_is_stalled_and_not_blocked() {
+    let (lab, fast) = lab().await;
+    move_until(&lab, Some(DiskMovePhase::Copying)).await;
+    let storage = || lab.leader.world().nodes[&name("hv1")].status.facts.storage.clone();
+    fast.faults(|faults| {
+        faults.check_timeout = Some(Duration::from_secs(10));
+        faults.unusable = Some("it has not answered for 10 s".to_owned());
+    });
+    lab.pass(60.0).await;
+    assert!(storage().stalled[&lab.vm("a").uid()].contains("move of its disk"));
+    assert!(storage().blocked.is_empty());
+
+    fast.faults(|faults| {
+        faults.check_timeout = None;
+        faults.unusable = None;
+    });
+    lab.pass(30.0).await;
+    assert!(storage().stalled.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_disk_whose_data_does_not_fit_is_not_moved() {
     let (lab, fast) = lab().await;
     fast.faults(|faults| faults.taken_bytes = 8192 * MIB);
