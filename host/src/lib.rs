@@ -10,6 +10,7 @@ pub mod disks;
 pub mod durable_file;
 pub mod libvirt_pki;
 pub mod libvirt_uuid;
+pub mod mounts;
 pub mod network_config;
 pub mod new_host_image;
 pub mod osd_label;

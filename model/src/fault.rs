@@ -34,6 +34,7 @@ pub const KINDS: &[&str] = &[
     "guests-not-counted",
     "pool",
     "pool-filling",
+    "pool-locks",
     "blocklist",
     "ceph",
     "volumes-failed",

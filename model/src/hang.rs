@@ -72,6 +72,8 @@ pub enum NoRemedy {
     NeededByCeph,
     #[error("its node must be fenced, but vm/{0} can't leave it")]
     Unmovable(Name),
+    #[error("its node must be fenced, but runs the guest {0}, which the cluster does not know")]
+    UnknownGuest(Name),
 }
 
 impl World {
@@ -186,6 +188,9 @@ fn check_fence(
     let name = &node.meta.name;
     if let Some(blocker) = fence::blocker_of_cutting_off(world, node) {
         return Err(NoRemedy::Blocker(blocker));
+    }
+    if let Some(guest) = node.status.facts.unknown_guests.first() {
+        return Err(NoRemedy::UnknownGuest(guest.clone()));
     }
     let has_osds = |node: &Name| world.ceph().is_some_and(|ceph| ceph.hosts.all.contains(node));
     let is_away = |other: &Node| {

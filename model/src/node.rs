@@ -148,6 +148,8 @@ pub struct NodeFacts {
     pub reserved_memory_mib: Option<u64>,
     /// Changes whenever its host boots. Empty: not reported.
     pub boot_id: String,
+    /// Guests on its host that are no VMs of the cluster, such as those that are newer than a restored state.
+    pub unknown_guests: BTreeSet<Name>,
 }
 
 /// The health of a node's part of the client networks.

@@ -28,6 +28,8 @@ pub struct StorageHealth {
     pub filling: BTreeSet<Name>,
     /// The host's software RAID arrays that lack a disk, such as "md127".
     pub degraded_arrays: BTreeSet<String>,
+    /// Pools whose server would keep this host's locks after its death, as with NFS 3.
+    pub lasting_locks: BTreeSet<Name>,
 }
 
 /// The state of a pool on one node.

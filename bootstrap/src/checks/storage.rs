@@ -6,6 +6,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use pvc_host::mounts;
+
 use super::{Check, Level, answer_within};
 use crate::daemon_config::Storage;
 use crate::wizard::survey::Survey;
@@ -29,7 +31,7 @@ pub async fn directory(pool: &Storage, survey: &Survey) -> Check {
                 .help("check the file server and the network to it");
         }
     }
-    match survey.mount_of(&pool.directory) {
+    match mounts::containing(&survey.mounts, &pool.directory) {
         Some(mount) if mount.keeps_dead_locks => warning(format!(
             "pool {}: {at} is on NFS 3, which keeps the locks of a dead host, so its VMs would not start elsewhere",
             pool.pool
@@ -61,8 +63,9 @@ fn usable(directory: PathBuf) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use pvc_host::mounts::Mount;
+
     use super::*;
-    use crate::wizard::survey::{Mount, mounts};
 
     #[tokio::test]
     async fn a_directory_must_be_there_and_should_be_a_mount() {
@@ -79,7 +82,7 @@ mod tests {
         for (options, level) in
             [("rw,vers=3,local_lock=none", Level::Warning), ("rw,vers=3,nolock", Level::Ok)]
         {
-            let mounts = mounts(&format!("nas:/vms {} nfs {options} 0 0", dir.path().display()));
+            let mounts = mounts::parse(&format!("nas:/vms {} nfs {options} 0 0", dir.path().display()));
             assert_eq!(
                 directory(&pool(dir.path()), &Survey { mounts, ..Survey::default() }).await.level,
                 level

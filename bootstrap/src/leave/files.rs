@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use async_trait::async_trait;
 use pvc_client::Connections;
+use pvc_host::mounts::{self, Mount};
 use pvc_identity::Credentials;
 
 use super::{LEAVING, Leaver};
 use crate::libvirt_pki;
 use crate::step::{Finding, Step};
-use crate::wizard::survey::{Mount, mounts};
 
 /// What `pvcd` keeps in its data directory, besides the store. The audit log stays.
 const STATE: [&str; 8] = [
@@ -102,7 +102,7 @@ impl State {
 }
 
 pub(super) fn host_mounts() -> anyhow::Result<Vec<Mount>> {
-    Ok(mounts(&fs::read_to_string("/proc/self/mounts").context("/proc/self/mounts")?))
+    mounts::read().context("/proc/self/mounts")
 }
 
 /// Refuses to remove a directory if it contains a storage pool, or if something is mounted below it.

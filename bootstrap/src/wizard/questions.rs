@@ -178,7 +178,9 @@ fn towards(coordinators: &[String], survey: &Survey) -> anyhow::Result<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::super::console::tests::typing;
-    use super::super::survey::{FoundBmc, Mount, tests::survey};
+    use pvc_host::mounts::Mount;
+
+    use super::super::survey::{FoundBmc, tests::survey};
     use super::*;
 
     fn on_a_server() -> Survey {

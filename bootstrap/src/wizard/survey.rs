@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use pvc_host::mounts::{self, Mount};
 use serde::{Deserialize, Serialize};
 
 use crate::tool;
@@ -17,23 +18,6 @@ const IPMI_DEVICES: [&str; 3] = ["/dev/ipmi0", "/dev/ipmi/0", "/dev/ipmidev/0"];
 const FOR_GUESTS: [&str; 9] = ["virbr", "vnet", "tap", "docker", "veth", "cni", "podman", "lxc", "vxlan"];
 /// The beginning of the alias of each device of a client network.
 const OWN_ALIAS: &str = "pvc network ";
-/// File systems that several hosts can mount at the same time.
-const SHARED: [&str; 14] = [
-    "nfs",
-    "nfs4",
-    "cifs",
-    "smb3",
-    "ceph",
-    "gfs2",
-    "ocfs2",
-    "lustre",
-    "gpfs",
-    "9p",
-    "virtiofs",
-    "fuse.glusterfs",
-    "fuse.ceph",
-    "fuse.moosefs",
-];
 
 /// An address of this host that may be the one in the cluster network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -47,21 +31,6 @@ pub struct Place {
     /// The device's MAC, if the address has a lifetime, as those from DHCP have.
     #[serde(skip)]
     pub dynamic_for: Option<String>,
-}
-
-/// A mounted file system.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Mount {
-    pub at: PathBuf,
-    pub kind: String,
-    /// NFS 3 frees a host's locks only when that host boots.
-    pub keeps_dead_locks: bool,
-}
-
-impl Mount {
-    pub fn is_shared(&self) -> bool {
-        SHARED.contains(&self.kind.as_str())
-    }
 }
 
 /// The BMC of this host, as it describes itself.
@@ -117,7 +86,7 @@ impl Survey {
         let routes = tool::ip(&["-j", "route", "show", "default"]).await?;
         let mut survey = Survey {
             hostname: hostname()?,
-            mounts: mounts(&fs::read_to_string("/proc/self/mounts").context("/proc/self/mounts")?),
+            mounts: mounts::read().context("/proc/self/mounts")?,
             bmc: bmc().await,
             ..Survey::default()
         };
@@ -164,15 +133,6 @@ impl Survey {
     pub fn device_of(&self, address: IpAddr) -> Option<&str> {
         self.places.iter().find(|place| place.address == address).map(|place| place.device.as_str())
     }
-
-    /// The mounted file system that contains `path`.
-    pub fn mount_of(&self, path: &Path) -> Option<&Mount> {
-        // If several are mounted at one place, the last one is visible.
-        self.mounts
-            .iter()
-            .filter(|mount| path.starts_with(&mount.at))
-            .max_by_key(|mount| mount.at.as_os_str().len())
-    }
 }
 
 fn is_for_guests(device: &str) -> bool {
@@ -187,24 +147,6 @@ fn is_for_guests(device: &str) -> bool {
 pub fn hostname() -> anyhow::Result<String> {
     let name = fs::read_to_string("/proc/sys/kernel/hostname");
     Ok(name.context("could not read the host's name; use --node")?.trim().to_owned())
-}
-
-/// Reads `/proc/self/mounts`, in which special characters are octal numbers.
-pub(crate) fn mounts(text: &str) -> Vec<Mount> {
-    let plain = |path: &str| {
-        let path = path.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n");
-        PathBuf::from(path.replace("\\134", "\\"))
-    };
-    let is_local_lock = |option: &str| matches!(option, "nolock" | "local_lock=all" | "local_lock=posix");
-    let mount = |line: &str| {
-        let mut fields = line.split(' ').skip(1);
-        let at = plain(fields.next()?);
-        let kind = fields.next()?.to_owned();
-        let keeps_dead_locks =
-            kind == "nfs" && !fields.next().unwrap_or_default().split(',').any(is_local_lock);
-        Some(Mount { at, kind, keeps_dead_locks })
-    };
-    text.lines().filter_map(mount).collect()
 }
 
 /// Asks this host's own BMC for its address, through the kernel's driver.
@@ -283,15 +225,6 @@ pub mod tests {
         let mut survey = Survey::default();
         survey.take_networks(links, "").unwrap();
         assert_eq!((survey.places.len(), survey.devices), (1, vec!["vmbr0".to_owned()]));
-    }
-
-    #[test]
-    fn the_mount_that_contains_a_path_is_the_innermost() {
-        let text = "/dev/sda1 / ext4 rw 0 0\nnas:/a /srv/my\\040vms nfs4 rw 0 0\ntmpfs /srv tmpfs rw 0 0\n";
-        let survey = Survey { mounts: mounts(text), ..Survey::default() };
-        let shared = survey.mount_of(Path::new("/srv/my vms/volumes")).unwrap();
-        assert!(shared.is_shared() && shared.at == Path::new("/srv/my vms"));
-        assert_eq!(survey.mount_of(Path::new("/srvother")).unwrap().kind, "ext4");
     }
 
     // The output of ipmitool 1.8.19 for a BMC of which only the second user has a name.

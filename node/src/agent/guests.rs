@@ -69,8 +69,7 @@ impl Agent {
             self.endings.insert(ending.uid, ending);
         }
         self.count_running(&guests);
-        self.unknown_guests =
-            guests.iter().map(|g| g.uid).filter(|u| !self.view.vms.contains_key(u)).collect();
+        self.note_unknown_guests(&guests);
         self.pending.clear();
         self.count = self.counted(&guests).await;
         let mut vms: Vec<_> = self.view.vms.values().cloned().collect();
@@ -100,6 +99,15 @@ impl Agent {
         };
         self.facts.storage.stalled = self.memories.iter().filter_map(trouble).take(STALLED_MAX).collect();
         requeue_at
+    }
+
+    fn note_unknown_guests(&mut self, guests: &[Guest]) {
+        let unknown = guests.iter().filter(|guest| !self.view.vms.contains_key(&guest.uid));
+        self.unknown_guests = unknown.clone().map(|guest| guest.uid).collect();
+        if self.view.level >= feature::HOST_HEALTH {
+            let staying = unknown.filter(|guest| !guest.incoming && !guest.outgoing);
+            self.facts.unknown_guests = staying.map(|guest| guest.name.clone()).collect();
+        }
     }
 
     /// For the heartbeats. When they report no guest, the leader ends the node's fence and unblocks its host in Ceph.

@@ -39,6 +39,7 @@ impl Agent {
                 self.facts.ceph.clone_from(&node.status.facts.ceph);
                 self.facts.storage.clone_from(&node.status.facts.storage);
                 self.facts.hardware_problems.clone_from(&node.status.facts.hardware_problems);
+                self.facts.unknown_guests.clone_from(&node.status.facts.unknown_guests);
                 self.facts.missing_bridges.clone_from(&node.status.facts.missing_bridges);
                 self.hangs.resume(&node.status.facts.storage, &self.view, &self.deps.me);
                 // Guests that have ended with their host have not crashed.

@@ -1,5 +1,5 @@
-//! What the node reports about its storage apart from the state of the pools: which are nearly full, its degraded arrays, and how it
-//! uses Ceph.
+//! What the node reports about its storage apart from the state of the pools: which are nearly full or keep dead locks, its
+//! degraded arrays, and how it uses Ceph.
 //!
 //! What must never happen here: a guest uses an address or a Ceph user that the node's report leaves out.
 
@@ -12,7 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pvc_model::ceph::CephFacts;
 use pvc_model::storage::{FILLING_PERCENT, StorageHealth};
-use pvc_model::{Name, Uid, Vm};
+use pvc_model::{Name, Uid, Vm, feature};
 use tokio::time::{Instant, timeout};
 
 use super::{Agent, Deps, Done, raid};
@@ -24,7 +24,7 @@ use crate::storage::{DiskSource, Space};
 const EVERY: Duration = Duration::from_secs(4);
 /// The monitors are also asked when they or the routes to them have changed.
 const PROBE_EVERY: Duration = Duration::from_secs(300);
-const SPACE_TIMEOUT: Duration = Duration::from_secs(3);
+const POOL_TIMEOUT: Duration = Duration::from_secs(3);
 /// A pool counts as filling until it is this far below the limit, so that its fault does not flap.
 const HYSTERESIS_PERCENT: u64 = 2;
 
@@ -42,6 +42,7 @@ pub(super) struct Surveyor {
 pub(super) struct Survey {
     surveyor: Surveyor,
     filling: BTreeSet<Name>,
+    lasting_locks: BTreeSet<Name>,
     degraded_arrays: BTreeSet<String>,
     memory_mib: u64,
     /// The present user, and the guests with another one. None: not checked.
@@ -75,15 +76,26 @@ impl Agent {
             }
             let memory_mib = memory::needed_mib(&places, &mut surveyor.osds).await;
             let filling = filling(&deps, &health, ceph.as_ref()).await;
+            let lasting_locks = lasting_locks(&deps, &health).await;
             let degraded_arrays = raid::degraded_arrays().await;
-            Done::Storage(Box::new(Survey { surveyor, filling, degraded_arrays, memory_mib, users }))
+            Done::Storage(Box::new(Survey {
+                surveyor,
+                filling,
+                lasting_locks,
+                degraded_arrays,
+                memory_mib,
+                users,
+            }))
         });
     }
 
     pub(super) fn finish_survey(&mut self, survey: Survey) {
-        let Survey { surveyor, filling, degraded_arrays, memory_mib, users } = survey;
+        let Survey { surveyor, filling, lasting_locks, degraded_arrays, memory_mib, users } = survey;
         (self.surveyor, self.facts.storage.filling) = (surveyor, filling);
         self.facts.storage.degraded_arrays = degraded_arrays;
+        if self.view.level >= feature::HOST_HEALTH {
+            self.facts.storage.lasting_locks = lasting_locks;
+        }
         if self.view.ceph.is_none() {
             self.surveyor.probe = None;
             self.facts.ceph = CephFacts { memory_mib, ..CephFacts::default() };
@@ -187,17 +199,35 @@ async fn old_key_vms(
 async fn filling(deps: &Deps, health: &StorageHealth, ceph: Option<&CephAccess>) -> BTreeSet<Name> {
     let (pools, mut found) = (deps.pools.now(), BTreeSet::new());
     for (name, pool) in pools.iter() {
-        let is_usable = health.pools.get(name).is_some_and(|state| state.problem.is_empty());
         let mut fills = health.filling.contains(name);
-        if is_usable
+        if is_usable(health, name)
             && ceph.is_none_or(|ceph| !ceph.pools.contains(name))
-            && let Ok(Ok(space)) = timeout(SPACE_TIMEOUT, pool.space()).await
+            && let Ok(Ok(space)) = timeout(POOL_TIMEOUT, pool.space()).await
         {
             fills = is_filling(&space, fills);
         }
         found.extend(fills.then(|| name.clone()));
     }
     found
+}
+
+/// A pool that does not answer stays as it was.
+async fn lasting_locks(deps: &Deps, health: &StorageHealth) -> BTreeSet<Name> {
+    let mut found = BTreeSet::new();
+    for (name, pool) in deps.pools.now().iter() {
+        let mut keeps = health.lasting_locks.contains(name);
+        if is_usable(health, name)
+            && let Ok(Ok(answer)) = timeout(POOL_TIMEOUT, pool.keeps_dead_locks()).await
+        {
+            keeps = answer;
+        }
+        found.extend(keeps.then(|| name.clone()));
+    }
+    found
+}
+
+fn is_usable(health: &StorageHealth, pool: &Name) -> bool {
+    health.pools.get(pool).is_some_and(|state| state.problem.is_empty())
 }
 
 fn is_filling(space: &Space, was_filling: bool) -> bool {

@@ -23,6 +23,7 @@ use std::sync::atomic::AtomicBool;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use pvc_host::mounts;
 use pvc_model::{Name, Uid};
 use tokio::sync::Semaphore;
 
@@ -469,6 +470,16 @@ impl StorageDriver for DirectoryStorage {
             // If the image can't be opened or checked here, QEMU will check it itself.
             let image = File::open(pool.content_path(volume)?);
             Ok(image.and_then(|image| lock::is_locked(&image)).unwrap_or(false))
+        })
+        .await
+    }
+
+    async fn keeps_dead_locks(&self) -> Result<bool, StorageError> {
+        self.ask(|pool| {
+            let directory = pool.directory.canonicalize().map_err(pool.failed("read the directory", 0))?;
+            let mounts = mounts::read().map_err(pool.failed("list the mounts", 0))?;
+            let mount = mounts::containing(&mounts, &directory);
+            Ok(pool.marked.is_none() && mount.is_some_and(|mount| mount.keeps_dead_locks))
         })
         .await
     }

@@ -488,6 +488,11 @@ pub trait StorageDriver: Send + Sync + 'static {
         Ok(false)
     }
 
+    /// Whether this host's locks would stay after its death, so that its VMs could start nowhere else.
+    async fn keeps_dead_locks(&self) -> Result<bool, StorageError> {
+        Ok(false)
+    }
+
     /// Makes certain that nobody else can write to the volume any more, because a guest starts with it here.
     async fn take_over(&self, _volume: Uid) -> Result<(), StorageError> {
         Ok(())

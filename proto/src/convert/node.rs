@@ -178,6 +178,7 @@ impl From<&NodeFacts> for v1::NodeStatus {
             cpu_models: facts.cpu_models.iter().cloned().collect(),
             cpu_flags: facts.cpu_flags.iter().cloned().collect(),
             hardware_problems: facts.hardware_problems.iter().cloned().collect(),
+            unknown_guests: facts.unknown_guests.iter().map(Name::to_string).collect(),
             missing_bridges: facts
                 .missing_bridges
                 .iter()
@@ -244,6 +245,7 @@ pub fn node_facts(wire: &v1::NodeStatus) -> NodeFacts {
         cpu_models: wire.cpu_models.iter().cloned().collect(),
         cpu_flags: wire.cpu_flags.iter().cloned().collect(),
         hardware_problems: wire.hardware_problems.iter().cloned().collect(),
+        unknown_guests: wire.unknown_guests.iter().filter_map(|guest| guest.parse().ok()).collect(),
         missing_bridges: wire.missing_bridges.iter().filter_map(|network| network.parse().ok()).collect(),
     }
 }
@@ -269,6 +271,7 @@ impl From<&StorageHealth> for v1::StorageHealth {
             pools: health.pools.iter().map(pool).collect(),
             filling: health.filling.iter().map(Name::to_string).collect(),
             degraded_arrays: health.degraded_arrays.iter().cloned().collect(),
+            lasting_locks: health.lasting_locks.iter().map(Name::to_string).collect(),
             stalled: health.stalled.iter().map(|(uid, why)| (uid.to_string(), why.clone())).collect(),
         }
     }
@@ -291,6 +294,7 @@ fn storage(wire: &v1::StorageHealth) -> StorageHealth {
         pools: wire.pools.iter().filter_map(pool).collect(),
         filling: wire.filling.iter().filter_map(|pool| pool.parse().ok()).collect(),
         degraded_arrays: wire.degraded_arrays.iter().cloned().collect(),
+        lasting_locks: wire.lasting_locks.iter().filter_map(|pool| pool.parse().ok()).collect(),
         stalled: wire
             .stalled
             .iter()

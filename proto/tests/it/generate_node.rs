@@ -55,9 +55,10 @@ prop_compose! {
             pool_directories,
             missing_bridges: pvc_model::network::HostNetwork::ALL.into_iter().take(stalled.len()).collect(),
             hardware_problems: stalled.values().cloned().collect(),
+            unknown_guests: filling.clone(),
             storage: StorageHealth {
                 blocked: stalled.keys().copied().zip([Hang::WriteErrors].into_iter().chain(filling.iter().cloned().map(Hang::Pool)).chain([Hang::Emulator])).collect(),
-                pools, stalled, filling, degraded_arrays,
+                lasting_locks: filling.clone(), pools, stalled, filling, degraded_arrays,
             },
             ceph,
             reserved_memory_mib,

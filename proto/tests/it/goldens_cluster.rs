@@ -39,6 +39,7 @@ fn node() {
             reserved_memory_mib: None,
             boot_id: String::new(),
             hardware_problems: [].into(),
+            unknown_guests: [].into(),
             missing_bridges: [].into(),
             addresses: Vec::new(),
             listen_address: None,
@@ -146,6 +147,7 @@ fn node() {
     leaving.status.facts.storage = StorageHealth {
         filling: [].into(),
         degraded_arrays: [].into(),
+        lasting_locks: [].into(),
         blocked: [].into(),
         pools: [(name("fast"), state("1f2e", "")), (name("shared"), state("", "it is not mounted"))].into(),
         stalled: [(uid(82), "volume data is not there".into())].into(),

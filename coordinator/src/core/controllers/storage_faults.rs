@@ -18,6 +18,7 @@ use super::{ACTOR, Controller, Finding, Outcome, fault_commands, fault_name, out
 
 const POOL: &str = "pool";
 const FILLING: &str = "pool-filling";
+const LOCKS: &str = "pool-locks";
 const RAID: &str = "raid-degraded";
 const VM: &str = "vm-stalled";
 const UNMARKED: &str = "it is not mounted there: its marker file is missing, and other nodes see it";
@@ -112,7 +113,27 @@ fn troubles(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> Vec<Finding> {
         );
     }
     found.extend(filling(world));
+    found.extend(lasting_locks(world));
     found
+}
+
+fn lasting_locks(world: &World) -> Vec<Finding> {
+    let mut pools: BTreeMap<&Name, Vec<String>> = BTreeMap::new();
+    for (name, node) in world.nodes.iter().filter(|_| world.nodes.len() > 1) {
+        for pool in &node.status.facts.storage.lasting_locks {
+            pools.entry(pool).or_default().push(name.to_string());
+        }
+    }
+    let finding = |(pool, nodes): (&Name, Vec<String>)| {
+        let message = format!(
+            "storage pool {pool} is mounted with NFS 3 on {}. The server keeps the locks of a dead host, so its VMs \
+             would not start elsewhere",
+            listed(&nodes)
+        );
+        let help = "flush each node, and mount the pool there with vers=4.2, or with nolock";
+        Finding::new(fault_name(LOCKS, pool), format!("pool/{pool}"), message, help).affecting(nodes)
+    };
+    pools.into_iter().map(finding).collect()
 }
 
 fn blocked(world: &World, node: &Name, vm: &Vm, remedy: Result<Remedy, NoRemedy>) -> Option<Finding> {
@@ -164,7 +185,7 @@ fn filling(world: &World) -> impl Iterator<Item = Finding> {
 
 /// The faults to raise and to clear now.
 fn commands(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> Vec<Command> {
-    fault_commands(world, &[POOL, FILLING, RAID, VM], troubles(world, unmarked))
+    fault_commands(world, &[POOL, FILLING, LOCKS, RAID, VM], troubles(world, unmarked))
 }
 
 #[async_trait]
@@ -235,6 +256,7 @@ mod tests {
                 blocked: [].into(),
                 filling: [name("fast")].into(),
                 degraded_arrays: ["md127".to_owned()].into(),
+                lasting_locks: [name("shared")].into(),
             },
         );
         let raised = commands(&world, &BTreeSet::new());
@@ -254,6 +276,19 @@ mod tests {
                 ("vm-stalled.a", "volume root is not there"),
             ]
         );
+        let mut two = world.clone();
+        let mut second = pvc_model::Node::clone(&world.nodes[&name("hv1")]);
+        second.meta.name = name("hv2");
+        second.status.facts = NodeFacts::default();
+        two.put(pvc_model::Object::Node(second));
+        let locks = commands(&two, &BTreeSet::new()).into_iter().find_map(|command| match command {
+            Command::RaiseFault { name, message, .. } if name.as_str() == "pool-locks.shared" => {
+                Some(message)
+            }
+            _ => None,
+        });
+        assert!(locks.expect("hv2 could take the VMs").contains("NFS 3 on hv1."));
+
         raised.iter().for_each(|command| run(&mut world, command));
         assert!(commands(&world, &BTreeSet::new()).is_empty(), "it is said once");
         say(&mut world, StorageHealth::default());

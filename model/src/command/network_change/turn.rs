@@ -38,6 +38,14 @@ pub(super) fn trial_obstacle(world: &World, sight: &Sight, node: &Node) -> Optio
     guard_obstacle(world, sight, name)
         .or_else(|| monitor_obstacle(world, name).filter(|_| !may_repair))
         .or_else(|| osd_obstacle(world, name))
+        .or_else(|| unknown_guest_obstacle(node))
+}
+
+/// A flush does not move such a guest, and a layout may take its bridge away.
+fn unknown_guest_obstacle(node: &Node) -> Option<Obstacle> {
+    let guest = node.status.facts.unknown_guests.first()?;
+    let why = format!("it runs the guest {guest}, which the cluster does not know");
+    Some(Obstacle::new(why, format!("on {}: virsh shutdown {guest}", node.meta.name)))
 }
 
 /// Takes the next step. Returns the task's message, if it waits.

@@ -121,6 +121,17 @@ fn a_host_with_a_hung_mount_is_fenced_after_its_healthy_vms_have_left() {
 }
 
 #[test]
+fn no_fence_for_a_blocked_vm_ends_a_guest_that_the_cluster_does_not_know() {
+    let mut cluster = hung("shared");
+    assert_eq!(remedy(&cluster), Ok(Remedy::Fence));
+    let mut node = hv2(&cluster).clone();
+    node.status.facts.unknown_guests = [name("newer")].into();
+    cluster.put(Object::Node(node));
+    assert_eq!(remedy(&cluster), Err(NoRemedy::UnknownGuest(name("newer"))));
+    assert_eq!(recover(&mut cluster, Remedy::Fence), 0);
+}
+
+#[test]
 fn a_vm_whose_writes_fail_is_restarted_once_and_only_where_its_pool_works() {
     let fail = |cluster: &mut Cluster| {
         report_hang(cluster, Some(Hang::WriteErrors));

@@ -213,6 +213,23 @@ fn a_trial_waits_for_replicas_that_were_lost_during_its_turn() {
 }
 
 #[test]
+fn a_host_gets_no_layout_under_a_guest_that_the_cluster_does_not_know() {
+    let mut site = Site::new();
+    let report = |site: &mut Site, guests: &[&str]| {
+        let mut node = crate::Node::clone(&site.c.world.nodes[&name("hv2")]);
+        node.status.facts.unknown_guests = guests.iter().map(|guest| name(guest)).collect();
+        site.c.put(crate::Object::Node(node));
+    };
+    report(&mut site, &["newer"]);
+    site.c.ok(NetworkChange(ApplyLayout { layout: layout(), nodes: [name("hv2")].into() }));
+    site.second();
+    assert_eq!(site.step(), None);
+    assert!(site.task().message.contains("the guest newer"), "{}", site.task().message);
+    report(&mut site, &[]);
+    assert_eq!(site.finish().state, TaskState::Succeeded);
+}
+
+#[test]
 fn a_failed_host_stops_the_change_and_the_same_request_continues() {
     let mut site = Site { broken: "hv3", ..Site::new() };
     let task = site.run(apply(layout()));

@@ -271,6 +271,10 @@ async fn a_guest_that_the_cluster_does_not_know_is_left_alone() {
     lab.boot_agent(0);
     lab.pass(60.0).await;
     assert_eq!(lab.hosts.writers(stranger.uid()), [name("hv1")]);
+
+    lab.ok(RaiseLevel { leader: pvc_model::feature::OURS });
+    lab.pass(15.0).await;
+    assert_eq!(lab.leader.world().nodes[&name("hv1")].status.facts.unknown_guests, [name("a")].into());
 }
 
 #[tokio::test(start_paused = true)]
