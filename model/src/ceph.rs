@@ -178,14 +178,20 @@ pub fn monitor_subject(node: &Name) -> String {
 
 /// The monitor to remove from Ceph's map, which has `monitors`. Those in `quorum` answer.
 ///
-/// That of a former coordinator stays while it answers, until all coordinators have theirs. That of a lost standby goes, because the
-/// others would need it for a majority after the next failure. Its node makes a new one when it is back.
+/// That of a former coordinator stays while it answers, until all coordinators have theirs. Those of lost standbys go if fewer
+/// monitors are a majority then. Such a node makes a new one when it is back.
 pub fn surplus_monitor<'m>(world: &World, monitors: &'m [String], quorum: &[String]) -> Option<&'m String> {
     let answers = |name: &str| quorum.iter().any(|monitor| monitor == name);
     let coordinators = || world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator);
     let is_complete = coordinators().all(|node| answers(node.meta.name.as_str()));
-    let is_surplus = |name: &str| match coordinators().find(|node| node.meta.name.as_str() == name) {
-        Some(node) => node.spec.standby && !node.is_reachable() && !answers(name) && monitors.len() > 3,
+    let coordinator = |name: &str| coordinators().find(|node| node.meta.name.as_str() == name);
+    let is_lost = |name: &str| {
+        !answers(name) && coordinator(name).is_some_and(|node| node.spec.standby && !node.is_reachable())
+    };
+    let lost = monitors.iter().filter(|name| is_lost(name)).count();
+    let lowers_majority = monitors.len() > 3 && (monitors.len() - lost) / 2 < monitors.len() / 2;
+    let is_surplus = |name: &str| match coordinator(name) {
+        Some(_) => lowers_majority && is_lost(name),
         None => is_complete || !answers(name),
     };
     // After a restore, its host may not have joined yet.

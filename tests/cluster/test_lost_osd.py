@@ -111,8 +111,9 @@ def test_lost_standbys_do_not_count_for_the_majority_of_monitors(start_cluster):
         pvc(f"cluster voter standby {host}")
     for host in ("hv4", "hv5"):
         kill(host)
-        wait_for(f"the monitor of {host} is dropped", lambda host=host: host not in monitors(), every=2)
+    wait_for("their monitors are dropped", lambda: len(monitors()) == 3, every=2)
     kill("hv3")
     wait_for("two monitors are a majority", lambda: monitors() == {"hv1": True, "hv2": True, "hv3": False}, every=2)
     site.revive()
     wait_for("all have a monitor again", lambda: list(monitors().values()) == [True] * 5, every=2)
+    assert not list(site.folder.glob("hosts/*/var-lib-pvc/ceph/old-monitor.*"))

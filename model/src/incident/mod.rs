@@ -19,8 +19,14 @@ const AFTERMATH_SECONDS: u64 = 120;
 /// Kinds of a node's own faults that only say that it is away.
 const ABSENCE: [&str; 4] = ["node-unreachable", "coordinator-behind", "coordinator-lagging", "log-held"];
 /// The faults with which Ceph misses hosts. Their affected objects are "node/NAME" or "node/NAME/PART".
-const MISSED_BY_CEPH: &[&str] =
-    &["ceph.mon-down", "ceph.mgr-down", "ceph.osd-down", "ceph.osd-host-down", "ceph.pg-degraded"];
+const MISSED_BY_CEPH: &[&str] = &[
+    "ceph.mon-down",
+    "ceph.mon-missing",
+    "ceph.mgr-down",
+    "ceph.osd-down",
+    "ceph.osd-host-down",
+    "ceph.pg-degraded",
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IncidentKind {

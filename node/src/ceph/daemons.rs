@@ -213,8 +213,9 @@ impl CephDaemons {
     /// disks, so a store goes only when the leader has removed it from Ceph's list.
     async fn prepare_monitor(&mut self, monitor: &Monitor<'_>, access: &CephAccess) -> Result<(), String> {
         let (name, data) = (format!("mon.{}", monitor.me), monitor.data());
-        let is_hypervisor =
-            self.deps.view.borrow().node.as_ref().is_some_and(|node| node.spec.role == NodeRole::Hypervisor);
+        let node = self.deps.view.borrow().node.clone();
+        let is_hypervisor = node.as_ref().is_some_and(|node| node.spec.role == NodeRole::Hypervisor);
+        let is_standby = node.is_some_and(|node| node.spec.standby);
         if let Some(other) = monitor.fsid().filter(|fsid| *fsid != access.fsid.to_string()) {
             if !monitor.is_unused() {
                 let data = data.display();
@@ -247,7 +248,12 @@ impl CephDaemons {
                     drop(fs::remove_file(monitor.places.keyring("admin")));
                     return fs::remove_dir_all(&data).map_err(failed_at(&data));
                 }
-                monitor.set_aside()?;
+                if is_standby {
+                    // That happens whenever it was away, and must not replace a store that a recovery has set aside.
+                    fs::remove_dir_all(&data).map_err(failed_at(&data))?;
+                } else {
+                    monitor.set_aside()?;
+                }
             }
         }
         match &access.admin {

@@ -22,6 +22,8 @@ pub struct Report {
     pub checks: BTreeMap<String, String>,
     /// The monitors that answer.
     pub monitors: Vec<String>,
+    /// The monitors in its map, also those that are away. Only in a Ceph that PVC runs.
+    pub listed_monitors: Vec<String>,
     /// Percentage of the data that has all its copies.
     pub complete_percent: f64,
     /// Some data lacks copies, or Ceph does not know yet.
@@ -91,11 +93,14 @@ impl Ceph<'_> {
         let late = |_| CephError::Unreachable { detail: "they take too long".to_owned() };
         let status: Status =
             timeout(STATUS_WITHIN, self.ask(json!({"prefix": "status"}))).await.map_err(late)??;
-        let (checks, data) =
-            (status.health.checks.into_iter().filter(|(_, check)| !check.muted), status.pgmap);
+        // Whether a host may be switched off depends on the fault of a monitor that is down.
+        let checks =
+            status.health.checks.into_iter().filter(|(name, check)| !check.muted || name == "MON_DOWN");
+        let data = status.pgmap;
         let to_copy = data.degraded_objects + data.misplaced_objects;
         let pools = self.pools().await?;
-        let classes = if self.login.user.is_none() { self.classes(&pools).await? } else { BTreeMap::new() };
+        let is_own = self.login.user.is_none();
+        let classes = if is_own { self.classes(&pools).await? } else { BTreeMap::new() };
         Ok(Report {
             health: match status.health.status.as_str() {
                 "HEALTH_OK" => "ok",
@@ -104,6 +109,7 @@ impl Ceph<'_> {
             },
             checks: checks.map(|(name, check)| (name, check.summary.message)).collect(),
             monitors: status.quorum_names,
+            listed_monitors: if is_own { self.monitors().await? } else { Vec::new() },
             complete_percent: 100.0 * (1.0 - data.degraded_ratio),
             lacks_copies: data.pgs_by_state.iter().any(Groups::lack_copies),
             recovery_seconds: to_copy.checked_div(data.recovering_objects_per_sec).unwrap_or_default(),
@@ -179,6 +185,16 @@ mod tests {
         assert_eq!(ceph.hosts(&report).await.needed.len(), 2);
         report.osds[1].up = false;
         assert_eq!(ceph.hosts(&report).await.needed.len(), 1, "nothing runs there");
+    }
+
+    #[tokio::test]
+    async fn a_monitor_that_is_down_cannot_be_muted() {
+        let fake = FakeCeph::default();
+        let muted = json!({"summary": {"message": ""}, "muted": true});
+        let checks = json!({"MON_DOWN": muted, "MON_DISK_LOW": muted});
+        fake.set_answer("status", json!({"health": {"status": "HEALTH_OK", "checks": checks}}));
+        let report = fake.client().report().await.expect("it answers");
+        assert_eq!(Vec::from_iter(report.checks.keys()), ["MON_DOWN"]);
     }
 
     #[test]

@@ -95,8 +95,7 @@ impl CephCare {
     /// What Ceph itself must know of the nodes.
     async fn teach(&self, world: &World, ceph: &Ceph<'_>, report: &Report) -> Result<(), CephError> {
         spare_away_hosts(world, ceph, report).await?;
-        let monitors = ceph.monitors().await?;
-        if let Some(monitor) = surplus_monitor(world, &monitors, &report.monitors) {
+        if let Some(monitor) = surplus_monitor(world, &report.listed_monitors, &report.monitors) {
             tracing::info!(monitor, "removing the monitor of a former coordinator or a lost standby");
             ceph.remove_monitor(monitor).await?;
         }
@@ -156,19 +155,23 @@ fn missing_monitors(world: &World, report: &Report) -> Vec<String> {
     missing.map(|node| pvc_model::ceph::monitor_subject(&node.meta.name)).collect()
 }
 
-/// Ceph does not miss a monitor that is not in its map, which has `monitors`.
-fn unjoined_monitors(world: &World, report: &Report, monitors: &[String]) -> Option<Problem> {
+/// Ceph does not miss a monitor that is not in its map.
+fn unjoined_monitors(world: &World, report: &Report) -> Option<Problem> {
     let coordinators = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator);
     let missing: Vec<_> =
-        coordinators.filter(|node| !monitors.contains(&node.meta.name.to_string())).collect();
+        coordinators.filter(|node| !report.listed_monitors.contains(&node.meta.name.to_string())).collect();
     let described = missing.iter().map(|node| match too_old(world, node, &report.monitors) {
-        _ if !node.is_reachable() => format!("{} (until that node is back)", node.meta.name),
         Some(why) => format!("{} ({why})", node.meta.name),
         None => node.meta.name.to_string(),
     });
+    let help = if missing.iter().any(|node| node.is_reachable()) {
+        "the host needs Ceph's packages, of no older release than the others; there: journalctl -u 'pvc-ceph-mon*'"
+    } else {
+        "the node gets a new monitor when it is back"
+    };
     (!missing.is_empty()).then(|| Problem {
         message: format!("Ceph has no monitor on {}", listed(described)),
-        help: "the host needs Ceph's packages, of no older release than the others; there: journalctl -u 'pvc-ceph-mon*'",
+        help,
         detail: String::new(),
         affected: missing.iter().map(|node| pvc_model::ceph::monitor_subject(&node.meta.name)).collect(),
     })
@@ -233,10 +236,9 @@ impl Controller for CephCare {
             if let Some(report) = report.as_ref().ok().filter(|_| stored.is_own() && stored.founder.is_none())
             {
                 found.extend(report.dead_osds().map(|problem| (OSD_DEAD.to_owned(), problem)));
-                if let Ok(monitors) = ceph.monitors().await {
-                    let unjoined = unjoined_monitors(&world, report, &monitors);
-                    found.extend(unjoined.map(|problem| (MONITOR_MISSING.to_owned(), problem)));
-                }
+                found.extend(
+                    unjoined_monitors(&world, report).map(|problem| (MONITOR_MISSING.to_owned(), problem)),
+                );
                 let moved = self.mover.advance(&self.coordinator, &world, &ceph, report).await;
                 for (fault, step) in
                     [("moving", moved), ("upgrading", self.upgrader.advance(&world, &ceph, report).await)]

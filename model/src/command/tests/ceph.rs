@@ -234,6 +234,7 @@ fn only_the_monitor_of_a_lost_standby_is_dropped_and_three_stay() {
     assert_eq!(surplus(&cluster, "hv1 hv2 hv3 hv4", "hv1 hv2 hv3"), "hv4");
     assert_eq!(surplus(&cluster, "hv1 hv2 hv3 hv4", "hv1 hv2 hv4"), "", "only its daemon is away");
     assert_eq!(surplus(&cluster, "hv1 hv2 hv4", "hv1 hv2"), "");
+    assert_eq!(surplus(&cluster, "hv1 hv2 hv3 hv4 hv5", "hv1 hv2 hv3 hv5"), "", "four need three too");
     cluster.ok(SetReachability { node: name("hv4"), reachability: Reachability::Reachable });
     assert_eq!(surplus(&cluster, "hv1 hv2 hv3 hv4", "hv1 hv2 hv3"), "", "its monitor is starting");
     cluster.ok(SetReachability { node: name("hv3"), reachability: Reachability::Unreachable });

@@ -48,8 +48,14 @@ fn next(world: &World, stored: &StoredCeph, report: &Report, listeners: &Listene
     let is_misplaced = |name: &Name| {
         listeners.monitors.get(name.as_str()).zip(wanted(name)).is_some_and(|(at, wanted)| *at != wanted)
     };
+    // The monitor of a lost standby learns of its removal only from one at an address that it knows.
+    let dropped = world.nodes.values().find(|node| {
+        node.spec.standby && !node.is_reachable() && !listeners.monitors.contains_key(node.meta.name.as_str())
+    });
     let absent_beside = |name: &Name| {
-        listeners.monitors.keys().find(|other| *name != other.as_str() && !report.monitors.contains(other))
+        let mut others = listeners.monitors.keys().filter(|other| *name != other.as_str());
+        let absent = others.find(|other| !report.monitors.contains(other)).cloned();
+        absent.or_else(|| Some(dropped?.meta.name.to_string()))
     };
     let move_monitor = |name: &Name, to| match absent_beside(name) {
         Some(other) => Step::Wait(format!("the monitor on {other} does not answer")),

@@ -154,6 +154,20 @@ fn no_monitor_moves_while_another_is_away() {
 }
 
 #[test]
+fn no_monitor_moves_while_that_of_a_lost_standby_is_dropped() {
+    let mut site = Site::moving();
+    site.report.monitors.pop();
+    site.listeners.monitors.remove("hv3");
+    let mut standby = pvc_model::Node::clone(&site.world.nodes[&name("hv3")]);
+    standby.spec.standby = true;
+    standby.status.reachability = pvc_model::node::Reachability::Unreachable;
+    site.world.put(Object::Node(standby));
+    site.report.osds.pop();
+    site.run(&Command::MoveCephHosts { nodes: vec![name("hv3")], to: "10.9.0.0/24".parse().ok() });
+    site.assert_waits("hv3 does not answer");
+}
+
+#[test]
 fn a_monitor_returns_when_the_move_is_called_off() {
     let mut site = Site::moving();
     let old = site.listeners.monitors.insert("hv1".to_owned(), new_address(0)).expect("it was there");
