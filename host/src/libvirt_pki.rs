@@ -8,6 +8,7 @@
 //! libvirt/private/pvc.toml                        all three from the migration CA, in one file
 //! qemu/ca-cert.pem                                the same for migration, NBD and VNC
 //! qemu/{server,client}-{cert,key}.pem
+//! qemu/dh-params.pem
 //! ```
 //! All paths are below `/etc/pki`. libvirtd runs as root and can read its own keys. Debian runs QEMU as the
 //! user `libvirt-qemu`. QEMU must be able to read its keys, because every live migration fails without them.
@@ -33,6 +34,19 @@ const KEY_MODE: u32 = 0o600;
 const GROUP_KEY_MODE: u32 = 0o640;
 
 const MIGRATION_FILE: &str = "libvirt/private/pvc.toml";
+
+/// The group ffdhe2048 of RFC 7919. Without a file, QEMU searches for a prime before each incoming migration. On a slow or busy
+/// host that can take so long that it counts as hung.
+const DH_PARAMETERS: &str = "\
+-----BEGIN DH PARAMETERS-----
+MIIBCAKCAQEA//////////+t+FRYortKmq/cViAnPTzx2LnFg84tNpWp4TZBFGQz
++8yTnc4kmz75fS/jY2MMddj2gbICrsRhetPfHtXV/WVhJDP1H18GbtCFY2VVPe0a
+87VXE15/V8k1mE8McODmi3fipona8+/och3xWKE2rec1MKzKT0g6eXq8CrGCsyT7
+YdEIqUuyyOP7uWrat2DX9GgdT0Kj3jlN9K5W7edjcrsZCwenyO4KbXCeAvzhzffi
+7MA0BM0oNC9hkXL+nOmFg/+OTxIy7vKBg8P+OxtMb61zO7X8vC7CIAXFjvGDfRaD
+ssbzSibBsu/6iGtCOGEoXJf//////////wIBAg==
+-----END DH PARAMETERS-----
+";
 
 /// What libvirt and QEMU show and trust, in PEM.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +123,7 @@ fn files(bundle: &Bundle) -> Vec<(&'static str, &str, Access)> {
     vec![
         ("CA/cacert.pem", ca, public),
         ("qemu/ca-cert.pem", ca, public),
+        ("qemu/dh-params.pem", DH_PARAMETERS, public),
         ("qemu/server-key.pem", key, of_qemu),
         ("qemu/server-cert.pem", certificate, public),
         ("qemu/client-key.pem", key, of_qemu),
@@ -229,17 +244,17 @@ mod tests {
         let (first, second) = (credentials(), credentials());
         assert!(laid_out(pki.path(), &first).unwrap().is_empty());
         lay_out(pki.path(), &first).unwrap();
-        assert_eq!(laid_out(pki.path(), &second).unwrap().len(), 10, "the certificate was renewed");
+        assert_eq!(laid_out(pki.path(), &second).unwrap().len(), 11, "the certificate was renewed");
         fs::write(pki.path().join("CA/cacert.pem"), "of somebody else").unwrap();
-        assert_eq!(laid_out(pki.path(), &first).unwrap().len(), 9);
-        assert!(laid_out(pki.path(), &second).unwrap().is_empty());
+        assert_eq!(laid_out(pki.path(), &first).unwrap().len(), 10);
+        assert_eq!(laid_out(pki.path(), &second).unwrap(), [pki.path().join("qemu/dh-params.pem")]);
     }
 
     #[test]
     fn keys_with_other_rights_are_laid_out_again() {
         let pki = tempfile::tempdir().unwrap();
         let credentials = credentials();
-        assert_eq!(lay_out(pki.path(), &credentials).unwrap().len(), 10);
+        assert_eq!(lay_out(pki.path(), &credentials).unwrap().len(), 11);
         assert!(lay_out(pki.path(), &credentials).unwrap().is_empty());
         let key = pki.path().join("qemu/server-key.pem");
         fs::set_permissions(&key, fs::Permissions::from_mode(0o400)).unwrap();
