@@ -25,6 +25,7 @@ PATIENCE = 600
 VLAN, VLAN_SUBNET = 30, "10.93.0"
 # The cluster notices a silent node in less time.
 NOTICE_SECONDS = 10
+FIRMWARE = ("ovmf", "swtpm", "swtpm-tools")
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
 
 
@@ -68,15 +69,17 @@ def remove(first: Host, vm: str) -> None:
 
 
 def a_cluster_is_made(first: Host) -> None:
+    first.pvc_seconds, first.pvc_options = PATIENCE, ["--timeout", PATIENCE]
     first.lab.power_on(first)
     first.lab.install(first)
     first.run("pvc-bootstrap", "init", "--cluster", "kvm", "--address", first.address, "--virt-type", "qemu", within=120)
 
 
-def the_server_joins(first: Host, server: Server) -> None:
-    """With the default virtualisation type, so the checks must find KVM."""
+def the_server_joins(first: Host, server: Server, *options: str) -> None:
+    """With the default virtualisation type, the checks must find KVM."""
     token = pvc("token join", on=first)["secret"]
-    server.run("pvc-bootstrap", "join", "--address", server.address, "--coordinator", first.address, "--token", token, within=PATIENCE)
+    cluster = ["--coordinator", first.address, "--token", token]
+    server.run("pvc-bootstrap", "join", "--address", server.address, *cluster, *options, within=PATIENCE)
     wait_until_usable(first, server)
 
 
@@ -228,7 +231,6 @@ def the_layout_is_back_after_a_reboot(first: Host, server: Server, port: AccessP
 @pytest.fixture(params=["bookworm", "trixie"])
 def first(request, lab: Lab) -> Host:
     host = lab.host("hv1", request.param)
-    host.pvc_seconds, host.pvc_options = PATIENCE, ["--timeout", PATIENCE]
     a_cluster_is_made(host)
     return host
 
@@ -245,6 +247,52 @@ def test_confined_vms_run_are_backed_up_and_migrate(first: Host, server: Server,
     a_confined_vm_runs_with_kvm(first, server, guest)
     a_confined_vm_is_backed_up_and_restored(first, server)
     a_confined_vm_migrates_to_a_host_without_apparmor(first, server)
+
+
+# Each gives QEMU or swtpm a file or a socket that it did not have.
+NEW_FILES = [
+    "vm create full --vcpus 1 --memory 128M --firmware uefi --tpm --disk root:16M,pool=own --cdrom cd1 --user admin --home hv2",
+    "vm start full --node hv2",
+    "vm screen full --png /root/screen.png",
+    "vm disk add full data:16M,pool=own,bus=scsi",
+    "storage volume resize data 32M",
+    "storage volume move data other",
+    "vm export full /root/export",
+    "vm migrate full --node hv1 --method live",
+    "vm migrate full --node hv2 --method live",
+    "vm snapshot add full memory --memory",
+    "vm stop full",
+    "vm snapshot rollback full memory --start",
+    "vm cd eject full",
+    "vm cd insert full cd2",
+]
+
+
+@pytest.mark.parametrize("release", ["bookworm", "trixie"])
+def test_apparmor_lets_a_vm_open_all_its_files(lab: Lab, release: str) -> None:
+    """The VM is of type qemu, so that it can migrate to the coordinator."""
+    first = lab.host("hv1", release)
+    first.prepare()
+    first.add_packages(FIRMWARE)
+    a_cluster_is_made(first)
+    server = Server(lab, "hv2", release, FIRMWARE)
+    server.boot()
+    the_server_joins(first, server, "--virt-type", "qemu")
+    for host in (first, server):
+        host.run("mkdir", "/srv/own", "/var/lib/pvc/other")
+    (lab.shared / "images").mkdir()
+    pvc("storage pool add own --local-directory /srv/own", on=first)
+    pvc("storage pool add other --local-directory /var/lib/pvc/other", on=first)
+    pvc(f"storage pool add images --directory {SHARED}/images", on=first)
+    command("bsdtar", "--format", "iso9660", "-cf", first.root / "root/cd.iso", "-C", first.root / "etc", "hostname")
+    for image in ("cd1", "cd2"):
+        pvc(f"image add {image} /root/cd.iso --pool images", on=first)
+    for line in NEW_FILES:
+        pvc(line, on=first, text=True)
+    cd = pvc("storage volume info cd2", on=first)["meta"]["uid"]
+    wait_for("the guest has the other CD", lambda: cd in virsh(server, "domblklist", "full"), within=PATIENCE, every=2)
+    assert virsh(server, "domstate", "--reason", "full").strip() == "running (restored)"
+    expect_confined(server, "full")
 
 
 def test_pci_passthrough(first: Host, server: Server) -> None:

@@ -3,7 +3,7 @@
 from typing import Any
 
 from .host import Host, in_parallel
-from .process import command, pvc
+from .process import pvc
 
 CEPH = ["ceph-mon", "ceph-mgr", "ceph-osd", "ceph-common", "qemu-block-extra"]
 DISK = "/var/lib/pvc/disk.img"
@@ -23,14 +23,10 @@ def process(host: Host, osd: Any) -> str:
 
 
 def ceph_is_installed(hosts: list[Host]) -> None:
-    """Before they boot. From the machine's package mirror, which the hosts themselves can't reach."""
+    """Before they boot."""
 
     def install(host: Host) -> None:
         host.prepare()
-        command("mount", "-o", "remount,size=6G", host.folder / "layer")
-        command("cp", "--remove-destination", "/etc/resolv.conf", host.root / "etc/resolv.conf")
-        apt = ["chroot", host.root, "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-q"]
-        command(*apt, "update", within=120)
-        command(*apt, "install", "-y", "--no-install-recommends", *CEPH, within=600)
+        host.add_packages(CEPH)
 
     in_parallel(install, hosts)

@@ -20,6 +20,7 @@ import signal
 import subprocess
 import tempfile
 import uuid
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
 from .paths import CHECKOUT
@@ -149,6 +150,14 @@ class Host:
                 start_new_session=True,
                 preexec_fn=self.own_cgroup,
             )
+
+    def add_packages(self, names: Iterable[str]) -> None:
+        """Between `prepare` and its boot. From the machine's package mirror, which the host itself can't reach."""
+        command("mount", "-o", "remount,size=6G", self.folder / "layer")
+        command("cp", "--remove-destination", "/etc/resolv.conf", self.root / "etc/resolv.conf")
+        apt = ["chroot", self.root, "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-q"]
+        command(*apt, "update", within=120)
+        command(*apt, "install", "-y", "--no-install-recommends", *names, within=600)
 
     def own_cgroup(self):
         """Without systemd on the machine all hosts would share one."""

@@ -53,7 +53,8 @@ def emulator() -> list[str]:
 class Server(Host):
     """ifupdown gives eth0 its address, as after Debian's installer. PVC's packages are installed."""
 
-    def __init__(self, lab: Lab, name: str, release: str) -> None:
+    def __init__(self, lab: Lab, name: str, release: str, more_packages: tuple[str, ...] = ()) -> None:
+        self.more_packages = more_packages
         self.number = 11 + len(lab.hosts)
         super().__init__(lab, name, release, self.number)
         lab.hosts.append(self)
@@ -72,6 +73,8 @@ class Server(Host):
         command("mount", "-t", "tmpfs", "tmpfs", layer)
         command("install", "-d", layer / "upper", layer / "work")
         command("mount", "-t", "overlay", "overlay", "-o", f"lowerdir={self.base},upperdir={layer}/upper,workdir={layer}/work", self.root)
+        if self.more_packages:
+            self.add_packages(self.more_packages)
         mounts = {"shared": SHARED, "packages": PACKAGES}
         files = {
             "hostname": f"{self.name}\n",
