@@ -68,6 +68,7 @@ within 5s: hv4 is fencing
 admin: disarm
 for 40s: a stays; nobody was switched off
 admin: arm
+for 29s: a stays; nobody was switched off
 within 3s: a runs elsewhere than hv4
 finally: well
 

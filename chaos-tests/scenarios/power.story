@@ -128,6 +128,7 @@ guests a on hv4
 power off hv4
 within 10s: a runs elsewhere than hv4
 within 30s: hv4 has power
+within 2s: hv4 is heard
 power off hv4
 admin: flush hv4
 wait 90s
