@@ -287,3 +287,18 @@ fn the_generation_of_a_seed_never_falls() {
     assert_eq!(c.vm("a").spec.cloud_init.unwrap().generation, 2);
     assert_eq!(c.rule(change(1)), "generation-rises");
 }
+
+#[test]
+fn a_whole_spec_without_the_instance_id_does_not_set_the_guest_up_again() {
+    let with = |instance_id: &str| {
+        let cloud_init = crate::vm::CloudInit { instance_id: instance_id.to_owned(), ..Default::default() };
+        VmSpec { cloud_init: Some(cloud_init), ..spec() }
+    };
+    let mut c = Cluster::newest(&["hv1"]);
+    c.ok(CreateVm { name: name("a"), spec: with("i-1") });
+    for (given, stored) in [("", "i-1"), ("i-2", "i-2")] {
+        let patch = SpecPatch { spec: Some(with(given)), ..SpecPatch::default() };
+        c.ok(UpdateVm { name: name("a"), patch: Box::new(patch), expected_revision: 0 });
+        assert_eq!(c.vm("a").spec.cloud_init.unwrap().instance_id, stored);
+    }
+}

@@ -313,7 +313,7 @@ fn change_machine(world: &World, vm: &mut Vm, old: &Vm, newest: bool) -> Result<
 fn patched(world: &World, vm: &Vm, patch: &SpecPatch) -> Result<VmSpec, Rejection> {
     let old = &vm.spec;
     let mut spec = match (&patch.spec, &patch.edit) {
-        (Some(new), _) => VmSpec { home: new.home.clone().or_else(|| old.home.clone()), ..new.clone() },
+        (Some(new), _) => with_omitted_fields(new.clone(), old),
         (None, Some(edit)) => edit.apply(world, vm)?,
         (None, None) => old.clone(),
     };
@@ -327,6 +327,17 @@ fn patched(world: &World, vm: &Vm, patch: &SpecPatch) -> Result<VmSpec, Rejectio
         spec.boot_order = spec.boot_order_of(old);
     }
     Ok(spec)
+}
+
+/// A whole spec keeps these if it leaves them out. Only a change of the field itself clears them.
+fn with_omitted_fields(mut new: VmSpec, old: &VmSpec) -> VmSpec {
+    new.home = new.home.or_else(|| old.home.clone());
+    if let (Some(was), Some(now)) = (&old.cloud_init, &mut new.cloud_init)
+        && now.instance_id.is_empty()
+    {
+        now.instance_id.clone_from(&was.instance_id);
+    }
+    new
 }
 
 /// Whether a running guest can get these disks instead of its present ones: more or fewer disks, other limits and CDs. A disk that is
