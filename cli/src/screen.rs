@@ -91,7 +91,8 @@ pub fn save(cx: &mut Context<'_>, path: &Path, png: &[u8]) -> Result<(), Failure
     std::fs::write(path, png).map_err(|error| {
         Failure::usage(path.display().to_string(), error.to_string()).rule("file-must-be-writable")
     })?;
-    cx.io.line(path.display().to_string()).map_err(Failure::from)
+    let name = path.display().to_string();
+    cx.reply(&serde_json::json!({"file": name}), |_| format!("{name}\n"), || vec![name.clone()])
 }
 
 /// Passes data until one side closes the connection.
