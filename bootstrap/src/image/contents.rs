@@ -148,7 +148,7 @@ fn remove_logins(apt: &Path) -> Result<(), ImageError> {
     Ok(())
 }
 
-fn without_logins(text: &str) -> String {
+pub(super) fn without_logins(text: &str) -> String {
     let mut parts = text.split("://");
     let mut clean = parts.next().unwrap_or_default().to_owned();
     for part in parts {

@@ -135,6 +135,7 @@ pub(super) async fn install(order: &Order, workshop: &Workshop, root: &Path) -> 
     if let Err(source) = installed {
         return Err(failed(&log, source));
     }
+    sources::copy_mirror_lists(&sources, root)?;
     sources::copy_keys(&sources, root)
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use pvc_process::Cmd;
 
 use super::Workshop;
+use super::contents::without_logins;
 use super::{ImageError, Order, Release, System};
 use crate::durable_file::{self, FileError};
 use crate::tool;
@@ -108,6 +109,25 @@ pub(super) fn copy_keys(sources: &[PathBuf], root: &Path) -> Result<(), ImageErr
     Ok(())
 }
 
+/// Copies the lists of mirrors that these sources name into the image. Debian's cloud images have such sources.
+pub(super) fn copy_mirror_lists(sources: &[PathBuf], root: &Path) -> Result<(), ImageError> {
+    for source in sources {
+        let text = durable_file::read_text(source)?;
+        for list in text.split_whitespace().filter_map(|word| word.strip_prefix("mirror+file:")) {
+            let list = list.trim_matches('/');
+            let Some(mirrors) = durable_file::read_text_if_there(&Path::new("/").join(list))? else {
+                continue;
+            };
+            let there = root.join(list);
+            if let Some(folder) = there.parent() {
+                durable_file::make_directory(folder, 0o755)?;
+            }
+            durable_file::write(&there, without_logins(&mirrors).as_bytes(), 0o644)?;
+        }
+    }
+    Ok(())
+}
+
 /// The files after `signed-by=` and `Signed-By:`.
 fn keys(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| c.is_whitespace() || "[],=".contains(c));
@@ -137,6 +157,20 @@ mod tests {
         assert_eq!(names(Some(package)), ["debian.sources", "pvc.list"]);
         let error = files("PVC\thttp://x/\t/etc/apt/sources.list:1\n", None).unwrap_err().to_string();
         assert!(error.contains("`apt-get update`"), "{error}");
+    }
+
+    #[test]
+    fn the_image_gets_the_lists_of_mirrors_without_passwords() {
+        let host = tempfile::tempdir().unwrap();
+        let list = host.path().join("debian.list");
+        fs::write(&list, "https://ann:secret@mirror.example/debian\n").unwrap();
+        let source = host.path().join("debian.sources");
+        fs::write(&source, format!("# mirror+file:/gone.list\nURIs: mirror+file://{}\n", list.display()))
+            .unwrap();
+        let root = tempfile::tempdir().unwrap();
+        copy_mirror_lists(&[source], root.path()).unwrap();
+        let copy = fs::read_to_string(root.path().join(list.strip_prefix("/").unwrap())).unwrap();
+        assert_eq!(copy, "https://mirror.example/debian\n");
     }
 
     #[test]
