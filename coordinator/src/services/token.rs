@@ -19,7 +19,7 @@ use super::objects::Reply;
 use super::shared::{Shared, name, optional_name, refuse, reply_name};
 use super::voters::{self, Part};
 use crate::core::Committed;
-use crate::core::ceph::Ceph;
+use crate::core::ceph::{Ceph, release_monitor};
 
 /// A new leader notices a dead host within this time.
 const MISSED_WITHIN: Duration = Duration::from_secs(6);
@@ -161,6 +161,8 @@ async fn give_up_host(shared: &Shared, caller: &Caller, name: &Name) -> Result<(
         shared.submit(caller, Command::ConfirmNodeOff { node: name.clone() }, "").await?;
     }
     voters::assign(shared, caller, name, Part::Hypervisor, "").await?;
+    // The new host's monitor may have another address. It could not start while Ceph lists its name with the old one.
+    release_monitor(shared.core.ceph(), &shared.core.world(), name).await.map_err(refuse)?;
     // A single remaining host can't report dead OSDs, so Ceph would wait for them for 15 minutes.
     let (core, name) = (shared.core.clone(), name.clone());
     tokio::spawn(async move {

@@ -1,10 +1,10 @@
-//! The removal of a node on which a monitor of Ceph still runs.
+//! The removal and the replacement of a node that has had a monitor of Ceph.
 
 use std::sync::Arc;
 
 use pvc_coordinator::core::CoordinatorOptions;
 use pvc_coordinator::core::ceph::FakeCeph;
-use pvc_coordinator::services::Nodes;
+use pvc_coordinator::services::{Nodes, Tokens};
 use pvc_model::bmc::Sealed;
 use pvc_model::ceph::Ceph;
 use pvc_model::feature::OURS;
@@ -12,14 +12,14 @@ use pvc_model::node::{NodeFacts, NodeRole};
 use pvc_model::{Command, Uid};
 use pvc_proto::v1;
 use pvc_proto::v1::node_service_server::NodeService;
+use pvc_proto::v1::token_service_server::TokenService;
 use tonic::Code;
 
 use super::cluster::{name, options};
 use super::test_api::{TestApi, admin, refused};
 
-#[tokio::test(start_paused = true)]
-async fn a_node_is_removed_only_when_ceph_has_given_up_its_monitor() {
-    let fake = FakeCeph::default();
+/// With the hypervisors hv4 and hv5.
+async fn cluster_with(fake: &FakeCeph) -> TestApi {
     let api = TestApi::with(CoordinatorOptions { ceph: Arc::new(fake.clone()), ..options() }).await;
     for node in ["hv4", "hv5"] {
         api.cluster.enrol(node, NodeRole::Hypervisor).await;
@@ -42,6 +42,22 @@ async fn a_node_is_removed_only_when_ceph_has_given_up_its_monitor() {
         restart: None,
     };
     leader.submit(Command::SetCeph(Box::new(ceph)), "admin/test", None).await.expect("set");
+    api
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_is_replaced_only_when_its_dead_monitor_is_gone() {
+    let fake = FakeCeph::default();
+    let api = cluster_with(&fake).await;
+    let request = v1::CreateJoinTokenRequest { node: "hv4".into(), replace: true, ..Default::default() };
+    Tokens(api.leading().await).create_join_token(admin(request)).await.expect("made");
+    assert!(fake.has_removed_monitor("hv4"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_removed_only_when_ceph_has_given_up_its_monitor() {
+    let fake = FakeCeph::default();
+    let api = cluster_with(&fake).await;
     let set_quorum = |monitors: &[&str]| {
         let status = serde_json::json!({"health": {"status": "HEALTH_OK"}, "quorum_names": monitors});
         fake.set_answer("status", status);

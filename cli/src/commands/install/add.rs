@@ -54,7 +54,7 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
         }
         _ => plan::Disks::new(),
     };
-    let mut site = Site::read(cx, &status, name).await?;
+    let mut site = Site::read(cx, &status, &host.survey).await?;
     let mut kept = if replaces { Answers::of_replacement(&site.own_system) } else { Answers::default() };
     site.recall_role(&kept);
     let is_member = host.survey.member.is_some();
@@ -151,11 +151,21 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
             None => layout?,
         }
         pvc.add_osds(cx, &hosts, &disks, &wiped).await?;
-        if pvc.json(&["node", "info", name]).await?["spec"]["role"] == "NODE_ROLE_COORDINATOR" {
+        let is_coordinator =
+            pvc.json(&["node", "info", name]).await?["spec"]["role"] == "NODE_ROLE_COORDINATOR";
+        if is_coordinator {
             site.equip_coordinator(cx, host, &source).await?;
         }
-        let Some((address, (user, password))) = bmc.as_ref().zip(login.as_ref()) else { return Ok(None) };
-        Ok(pvc.set_bmc(name, address, user, password).await)
+        let problem = match bmc.as_ref().zip(login.as_ref()) {
+            Some((address, (user, password))) => pvc.set_bmc(name, address, user, password).await,
+            None => None,
+        };
+        if is_coordinator && has_own_ceph {
+            let has_joined =
+                |status: &Value| list(&status["ceph"]["monitors"]).iter().any(|monitor| monitor == name);
+            pvc.until("its monitor of Ceph", &["storage", "status"], has_joined).await?;
+        }
+        Ok(problem)
     };
     let mut problem =
         until_interrupted(steps).await?.map(|problem| format!("\n{problem}")).unwrap_or_default();

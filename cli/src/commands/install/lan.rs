@@ -1,10 +1,14 @@
 //! VMs in the hosts' LAN: each host gets a layout that moves its address there to a bridge.
 
+use std::net::{IpAddr, SocketAddr};
+
 use ipnet::IpNet;
-use pvc_proto::v1::{Layout, Node};
+use pvc_model::network::HostNetwork;
+use pvc_proto::v1::{Layout, Node, NodeStatus};
 use serde_json::json;
 
 use super::host::{Address, Host, Survey};
+use super::questions::has_default_route;
 use super::remote_cli::Pvc;
 use super::ssh::Input;
 use crate::failure::Failure;
@@ -19,11 +23,34 @@ pub struct Lan {
 }
 
 impl Lan {
-    /// The LAN that the installer has bridged on these nodes, unless one of them lacks its bridge.
-    pub fn of_nodes(nodes: &[Node]) -> Option<Lan> {
-        let lan = nodes.iter().find_map(|node| Lan::of_layout(node.spec.as_ref()?.layout.as_ref()?))?;
-        let mut states = nodes.iter().filter_map(|node| node.status.as_ref());
-        states.all(|status| !status.missing_bridges.contains(&lan.network)).then_some(lan)
+    /// The LAN in which all these nodes have a bridge. They have no layouts if their hosts had it before they joined.
+    pub fn of_nodes(nodes: &[Node], host: &Survey) -> Option<Lan> {
+        let states: Vec<&NodeStatus> = nodes.iter().filter_map(|node| node.status.as_ref()).collect();
+        let layouts: Vec<&Layout> =
+            nodes.iter().filter_map(|node| node.spec.as_ref()?.layout.as_ref()).collect();
+        // Earlier releases report no missing bridges.
+        let have_reported = states.iter().all(|status| !status.missing_bridges.is_empty());
+        let lan = match layouts.is_empty() {
+            true => Lan::shared_by(&states, host).filter(|_| have_reported)?,
+            false => layouts.into_iter().find_map(Lan::of_layout)?,
+        };
+        states.iter().all(|status| !status.missing_bridges.contains(&lan.network)).then_some(lan)
+    }
+
+    /// The one that `pvc cluster create` would choose for these nodes and the host.
+    fn shared_by(nodes: &[&NodeStatus], host: &Survey) -> Option<Lan> {
+        let has_address = |node: &NodeStatus, subnet: IpNet| {
+            node.addresses
+                .iter()
+                .any(|address| address.parse::<IpAddr>().is_ok_and(|address| subnet.contains(&address)))
+        };
+        let own = host.addresses.iter().map(Address::subnet).filter(|subnet| subnet.addr().is_ipv4());
+        let common = own.filter(|subnet| nodes.iter().all(|node| has_address(node, *subnet)));
+        let subnet = common.min_by_key(|subnet| !has_default_route(host, *subnet))?;
+        let member: SocketAddr = nodes.first()?.address.parse().ok()?;
+        let network =
+            if subnet.contains(&member.ip()) { HostNetwork::Cluster } else { HostNetwork::Upstream };
+        Some(Lan { network: network.as_str().to_owned(), subnet })
     }
 
     /// None: the installer makes no such layout.
@@ -69,5 +96,30 @@ impl Lan {
         });
         let apply = ["--quiet", "node", "network", "apply", "-", "--node", host.name()];
         pvc.with_input(&apply, Input::Text(layout.to_string())).await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_gets_the_bridge_that_the_others_had_before_they_joined() {
+        let own = json!({"address": "10.0.0.4", "prefix": 24, "device": "eno1", "default_route": true});
+        let host: Survey = serde_json::from_value(json!({"hostname": "hv4", "addresses": [own]})).unwrap();
+        let lan = |cluster_address: &str, missing: &[&str]| {
+            let status = NodeStatus {
+                address: format!("{cluster_address}:7741"),
+                addresses: vec!["10.0.0.1".to_owned(), cluster_address.to_owned()],
+                missing_bridges: missing.iter().map(|network| (*network).to_owned()).collect(),
+                ..NodeStatus::default()
+            };
+            let lan = Lan::of_nodes(&[Node { status: Some(status), ..Node::default() }], &host)?;
+            Some(format!("{} {}", lan.network, lan.subnet))
+        };
+        assert_eq!(lan("10.0.0.1", &["upstream"]).as_deref(), Some("cluster 10.0.0.0/24"));
+        assert_eq!(lan("10.9.0.1", &["cluster"]).as_deref(), Some("upstream 10.0.0.0/24"));
+        assert_eq!(lan("10.0.0.1", &["cluster", "upstream"]), None);
+        assert_eq!(lan("10.0.0.1", &[]), None, "an earlier release");
     }
 }

@@ -3,7 +3,7 @@
 use pvc_model::ceph_upgrade::release_of;
 use pvc_proto::v1::{ClusterStatus, Layout, ListNodesRequest, Node, NodeRole, NodeSpec};
 
-use super::host::Host;
+use super::host::{Host, Survey};
 use super::kept::Answers;
 use super::lan::Lan;
 use super::packages::{self, Source};
@@ -60,20 +60,19 @@ fn system_of(node: &Node) -> Option<String> {
 }
 
 impl Site {
-    /// `host`: the name of the new one.
-    pub async fn read(cx: &mut Context<'_>, status: &ClusterStatus, host: &str) -> Result<Site, Failure> {
+    pub async fn read(cx: &mut Context<'_>, status: &ClusterStatus, host: &Survey) -> Result<Site, Failure> {
         let nodes = cx.call(ListNodesRequest::default()).await?.nodes;
         let settings = status.settings.clone().unwrap_or_default();
         let is_coordinator =
             |node: &Node| node.spec.as_ref().is_some_and(|spec| spec.role() == NodeRole::Coordinator);
-        let coordinators: Vec<&Node> = nodes.iter().filter(|node| is_coordinator(node)).collect();
-        let releases =
-            coordinators.iter().filter_map(|node| release_of(&node.status.as_ref()?.ceph.as_ref()?.version));
-        let oldest_monitor = releases.min();
         let (own, others): (Vec<Node>, Vec<Node>) =
-            nodes.into_iter().partition(|node| name(node.meta.as_ref()) == host);
+            nodes.into_iter().partition(|node| name(node.meta.as_ref()) == host.hostname);
+        // Without the monitor of a replaced host, Ceph refuses all releases before that of the others.
+        let staying = others.iter().chain(own.iter().filter(|_| host.member.is_some()));
+        let release = |node: &Node| release_of(&node.status.as_ref()?.ceph.as_ref()?.version);
+        let oldest_monitor = staying.filter(|node| is_coordinator(node)).filter_map(release).min();
         Ok(Site {
-            lan: Lan::of_nodes(&others).filter(|_| settings.layout.is_none()),
+            lan: Lan::of_nodes(&others, host).filter(|_| settings.layout.is_none()),
             oldest_monitor,
             own: own.first().and_then(|node| node.spec.clone()),
             own_system: own.first().and_then(system_of).unwrap_or_default(),

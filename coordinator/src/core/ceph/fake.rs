@@ -22,6 +22,7 @@ struct State {
     spared: BTreeSet<String>,
     /// The monitors' key-value store.
     values: BTreeMap<String, String>,
+    removed_monitors: BTreeSet<String>,
     delay: Duration,
     /// The state of the placement groups. None: all OSDs serve some of them.
     remapped: Option<String>,
@@ -46,6 +47,10 @@ impl FakeCeph {
     /// Addresses of the hosts that can't write.
     pub fn blocked(&self) -> BTreeSet<String> {
         self.state.lock().blocked.keys().cloned().collect()
+    }
+
+    pub fn has_removed_monitor(&self, name: &str) -> bool {
+        self.state.lock().removed_monitors.contains(name)
     }
 
     /// Replaces the blocklist by entries that a person has made.
@@ -114,6 +119,7 @@ impl FakeCeph {
             ("df", _) => json!({"pools": []}),
             ("osd metadata" | "osd crush rule dump", _) => json!([]),
             ("mon dump", _) => json!({"mons": []}),
+            ("mon remove", _) => json!(state.removed_monitors.insert(text("name"))),
             ("config-key set", _) if command["val"].is_string() => {
                 json!(state.values.insert(text("key"), text("val")))
             }

@@ -1,4 +1,4 @@
-//! The monitor of a node that is being removed.
+//! The monitor of a node that is being removed or replaced.
 //!
 //! What must never happen here: a node is removed while its monitor is in the quorum. `pvc-bootstrap leave` can't ask the cluster
 //! after that and deletes the monitor, so the others may never have a majority again.
@@ -43,6 +43,8 @@ pub(crate) async fn release_monitor(
     };
     let is_in_quorum = |node: &Name| quorum_names.iter().any(|monitor| monitor == node.as_str());
     if !is_in_quorum(name) {
+        // Ceph does not need it, so a failure is left to the controller.
+        drop(timeout(STATUS_TIMEOUT, ceph.remove_monitor(name.as_str())).await);
         return Ok(());
     }
     let lacks_monitor =
