@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use pvc_model::ceph::{old_key_holders, surplus_monitor};
 use pvc_model::ceph_upgrade::too_old;
 use pvc_model::change::Collection;
+use pvc_model::fault::Fault;
 use pvc_model::node::NodeRole;
 use pvc_model::written::listed;
 use pvc_model::{Command, World, feature};
@@ -30,6 +31,7 @@ const MONITOR_MISSING: &str = "mon-missing";
 /// An OSD that is being removed is down and out for less time.
 const DEAD_FOR: Duration = Duration::from_secs(60);
 const OSD_DEAD: &str = "osd-dead";
+const OSD_CRASHED: &str = "osd-crashed";
 /// While a new cluster begins.
 const SOON: Duration = Duration::from_millis(500);
 
@@ -149,6 +151,12 @@ fn faults(world: &World, problems: BTreeMap<String, Problem>) -> Vec<Command> {
     fault_commands(world, &[KIND], problems.into_iter().filter_map(finding))
 }
 
+/// The faults of lost redundancy that Ceph's own health does not show.
+pub(crate) fn faults_beyond_health(world: &World) -> impl Iterator<Item = &Fault> {
+    let fault = |problem: &str| Some(&**world.faults.get(&fault_name(KIND, &problem.parse().ok()?))?);
+    [MONITOR_MISSING, OSD_DEAD, OSD_CRASHED].into_iter().filter_map(fault)
+}
+
 fn missing_monitors(world: &World, report: &Report) -> Vec<String> {
     let coordinators = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator);
     let missing = coordinators.filter(|node| !report.monitors.contains(&node.meta.name.to_string()));
@@ -231,7 +239,7 @@ impl Controller for CephCare {
             if let Some(report) = report.as_ref().ok().filter(|_| stored.is_own())
                 && let Ok(Some(problem)) = ceph.crashes(&report.osds).await
             {
-                found.insert("osd-crashed".to_owned(), problem);
+                found.insert(OSD_CRASHED.to_owned(), problem);
             }
             if let Some(report) = report.as_ref().ok().filter(|_| stored.is_own() && stored.founder.is_none())
             {

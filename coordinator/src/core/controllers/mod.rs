@@ -53,6 +53,7 @@ use super::coordinator::Coordinator;
 use super::error::SubmitError;
 use super::leader::member_name;
 use super::leader_context::LeaderContext;
+pub(crate) use ceph::faults_beyond_health;
 pub use driver::Drive;
 pub(crate) use findings::{Finding, cluster_fault, fault_commands};
 pub(crate) use jobs::{Blocker, Jobs};

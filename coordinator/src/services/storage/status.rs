@@ -13,6 +13,7 @@ use tonic::Status;
 
 use super::{Storage, osds};
 use crate::core::ceph::{Problem, Report, problems};
+use crate::core::controllers::faults_beyond_health;
 use crate::peers::Line;
 use crate::services::hosts::{in_time, in_time_of};
 use crate::services::shared::{Shared, name, refuse};
@@ -31,6 +32,11 @@ impl Storage {
     pub(crate) async fn look_over(&self, line: Line, world: &World) -> v1::Storage {
         let ((mut ceph, report), hosts) = join(self.look_at_ceph(world), self.measure(line, world)).await;
         if let Some(ceph) = &mut ceph {
+            ceph.problems.extend(faults_beyond_health(world).map(|fault| v1::StorageProblem {
+                message: fault.message.clone(),
+                help: fault.help.clone(),
+                detail: String::new(),
+            }));
             let broken = hosts.iter().filter(|(_, host)| !host.ceph_problem.is_empty());
             ceph.problems.extend(broken.map(|(node, host)| {
                 v1::StorageProblem {

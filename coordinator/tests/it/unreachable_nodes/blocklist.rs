@@ -66,6 +66,17 @@ async fn a_refused_unblocking_is_a_fault() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_return_that_waits_for_ceph_is_a_fault() {
+    let house = without_hv4(None).await;
+    house.ceph.deny(Some("prefix"));
+    house.hear("hv4");
+    sleep(A_WHILE).await;
+    assert!(fault(&house, "hv4").await.starts_with("node hv4 is back, but takes no VMs"));
+    house.ceph.deny(None);
+    house.until("cleared", async || fault(&house, "hv4").await.is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_removed_host_stays_blocked_until_it_has_joined_again_without_guests() {
     let house = without_hv4(None).await;
     let (leader, mut facts) = (house.cluster.leader().await.1, house.node("hv4").await.status.facts);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pvc_model::ceph::{addresses_to_unblock, client_addresses, why_not_blockable};
+use pvc_model::ceph::{addresses_to_unblock, client_addresses, is_unreachable, why_not_blockable};
 use pvc_model::fence::ProofKind;
 use pvc_model::{Command, Name, Node, Timestamp, World};
 use tokio::sync::Notify;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use super::super::super::ceph::{BlockedBy, Blocklist, Ceph, CephError};
 use super::super::super::leader_context::LeaderContext;
-use super::super::fault_name;
+use super::super::{Finding, fault_name};
 
 const FAULT: &str = "blocklist";
 /// Ceph is asked again after this time.
@@ -174,7 +174,7 @@ impl<S: LeaderContext> Blocks<S> {
         let mut commands = Vec::new();
         let mut standing = BTreeSet::new();
         if world.ceph().is_some() {
-            let Some((list, listed_at)) = self.next_list(world) else { return commands };
+            let Some((list, listed_at)) = self.next_list(world) else { return self.delayed_returns(world) };
             for (name, node) in &world.nodes {
                 let answer = self.requests.get(name).map(|last| (&last.answer, last.refusal.is_some()));
                 let is_outdated = answer.is_some_and(|(answer, refused)| {
@@ -201,6 +201,19 @@ impl<S: LeaderContext> Blocks<S> {
         commands
             .extend(world.faults.keys().filter(stale).map(|name| Command::ClearFault { name: name.clone() }));
         commands
+    }
+
+    /// The faults of fenced hosts that are back, but wait for Ceph. It may still block them.
+    fn delayed_returns(&self, world: &World) -> Vec<Command> {
+        let waits = |(name, request): &(&Name, &Request)| {
+            let is_back = world.nodes.get(*name).is_some_and(|node| node.is_fenced() && node.is_reachable());
+            is_back && request.order == Order::Free && is_unreachable(world)
+        };
+        let finding = |(name, _): (&Name, &Request)| {
+            let message = format!("node {name} is back, but takes no VMs until Ceph answers and unblocks it");
+            Finding::new(fault_name(FAULT, name), format!("node/{name}"), message, "pvc storage status")
+        };
+        self.requests.iter().filter(waits).flat_map(|request| finding(request).raise(world)).collect()
     }
 
     /// Returns each list once, and requests the next one when it is due.
