@@ -21,3 +21,4 @@ pub mod primary;
 pub mod realtime;
 mod sparse;
 pub mod storage;
+mod systemd;

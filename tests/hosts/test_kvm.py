@@ -17,28 +17,15 @@ import pytest
 from rig.host import SHARED, Host, Lab
 from rig.process import RigError, command, pvc, wait_for
 from rig.server import NICS, SPARE_DEVICE, AccessPort, Server
+from rig.server_cluster import PATIENCE, a_cluster_is_made, status, the_server_joins, wait_until_usable
 
 pytestmark = [pytest.mark.long, pytest.mark.root]
 
-# Seconds for anything that the server does. It is much slower than a real one.
-PATIENCE = 600
 VLAN, VLAN_SUBNET = 30, "10.93.0"
 # The cluster notices a silent node in less time.
 NOTICE_SECONDS = 10
 FIRMWARE = ("ovmf", "swtpm", "swtpm-tools")
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
-
-
-def status(first: Host, server: Server) -> Any:
-    return pvc("node info", server.name, on=first)["status"]
-
-
-def wait_until_usable(first: Host, server: Server) -> None:
-    def is_usable() -> bool:
-        now = status(first, server)
-        return now.get("reachability", "").endswith("_REACHABLE") and bool(now.get("machines")) and not now.get("problem")
-
-    wait_for(f"{server.name} can run VMs", is_usable, within=PATIENCE, every=2)
 
 
 def virsh(host: Host, *words: object) -> str:
@@ -66,21 +53,6 @@ def start_from_xml(first: Host, server: Server, vm: str, kind: str, devices: str
 def remove(first: Host, vm: str) -> None:
     pvc("vm stop", vm, on=first)
     pvc("vm remove", vm, on=first)
-
-
-def a_cluster_is_made(first: Host) -> None:
-    first.pvc_seconds, first.pvc_options = PATIENCE, ["--timeout", PATIENCE]
-    first.lab.power_on(first)
-    first.lab.install(first)
-    first.run("pvc-bootstrap", "init", "--cluster", "kvm", "--address", first.address, "--virt-type", "qemu", within=120)
-
-
-def the_server_joins(first: Host, server: Server, *options: str) -> None:
-    """With the default virtualisation type, the checks must find KVM."""
-    token = pvc("token join", on=first)["secret"]
-    cluster = ["--coordinator", first.address, "--token", token]
-    server.run("pvc-bootstrap", "join", "--address", server.address, *cluster, *options, within=PATIENCE)
-    wait_until_usable(first, server)
 
 
 def a_confined_vm_runs_with_kvm(first: Host, server: Server, guest: pathlib.Path) -> None:

@@ -96,7 +96,7 @@ async fn start(
     let create =
         |path| std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
     create(log).and_then(|_| create(file))?.write_all(&job.encode_to_vec())?;
-    if Path::new("/run/systemd/system").exists() {
+    if crate::systemd::runs() {
         // When the host shuts down, it runs until its guests have ended.
         let order = "Before=pvcd.service libvirt-guests.service";
         let settings = [

@@ -1,7 +1,7 @@
 //! Runs one of Ceph's programs so that it survives this daemon. On hosts with systemd it is a service of its own. Elsewhere, as in
 //! local clusters, this daemon starts it and finds it again. Only this daemon restarts an OSD, because it counts the crashes.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use pvc_process::Cmd;
@@ -51,7 +51,7 @@ impl Service {
     }
 
     pub async fn is_running(&mut self) -> Result<bool, String> {
-        if !has_systemd() {
+        if !crate::systemd::runs() {
             return Ok(matches!(self.process.look(), Ok(Seen::Running { .. })));
         }
         Ok(!matches!(self.unit_state().await?.as_str(), "inactive" | "failed" | "activating"))
@@ -68,7 +68,7 @@ impl Service {
         let (program, args) = (&self.program.clone(), &[&self.args[..], more_args].concat());
         let environment =
             Vec::from_iter(self.environment.iter().map(|(name, value)| (*name, value.as_path())));
-        if !has_systemd() {
+        if !crate::systemd::runs() {
             return match self.process.look().map_err(|error| error.to_string())? {
                 Seen::Running { .. } => Ok(()),
                 Seen::Absent => {
@@ -105,7 +105,7 @@ impl Service {
     }
 
     pub async fn stop(&mut self) -> Result<(), String> {
-        if !has_systemd() {
+        if !crate::systemd::runs() {
             return self.process.stop().await.map(drop).map_err(|error| error.to_string());
         }
         let unit = self.unit();
@@ -113,8 +113,4 @@ impl Service {
         let stopped = Cmd::new("systemctl").args(["stop", &unit]).accept_codes([0, 5]).run(STOP).await;
         stopped.map(drop).map_err(|error| error.to_string())
     }
-}
-
-fn has_systemd() -> bool {
-    Path::new("/run/systemd/system").exists()
 }

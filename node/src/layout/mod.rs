@@ -132,7 +132,7 @@ impl Layouts {
     /// Returns what the host loses.
     async fn accept(&self, wire: &HostLayoutOrder) -> anyhow::Result<Vec<String>> {
         ensure!(
-            system::is_service() && Path::new("/run/systemd/system").exists(),
+            system::is_service() && crate::systemd::runs(),
             "layouts need a pvcd that systemd has started"
         );
         ensure!(!is_active(UNIT).await?, "it is still trying another layout");

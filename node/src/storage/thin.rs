@@ -28,7 +28,11 @@ pub struct ThinStorage {
     group: String,
     thin_pool: String,
     files: DirectoryStorage,
+    changes: lvm::Changes,
 }
+
+/// Otherwise the initramfs would activate the volume, and assemble a guest's RAID. It lacks PVC's rule for udev.
+const NO_AUTOACTIVATION: &str = "--setautoactivation=n";
 
 fn name_of(volume: Uid, snapshot: Option<&Name>) -> String {
     snapshot.map_or_else(|| format!("pvc-{volume}"), |snapshot| format!("pvc-{volume}+{snapshot}"))
@@ -39,6 +43,17 @@ fn used(row: &Row, column: &str) -> u64 {
     (value::<f64>(row, "lv_size") * value::<f64>(row, column) / 100.0) as u64
 }
 
+fn space(pool: &Row) -> Space {
+    let total_bytes: u64 = value(pool, "lv_size");
+    // A thin pool is also full when its metadata is.
+    let column =
+        if value::<f64>(pool, "metadata_percent") > 50.0 { "metadata_percent" } else { "data_percent" };
+    let used = used(pool, "data_percent").max(used(pool, column));
+    // LVM shows 99.99 % until the last block is gone. In a large pool, that would hide more than the reserve.
+    let rounding = if used > total_bytes / 2 { total_bytes / 10_000 } else { 0 };
+    Space { total_bytes, free_bytes: total_bytes.saturating_sub(used + rounding) }
+}
+
 impl ThinStorage {
     /// `path`: "GROUP/THINPOOL".
     pub fn new(pool: Name, path: &str, directory: PathBuf) -> Self {
@@ -46,7 +61,13 @@ impl ThinStorage {
         // If this fails, the pool reports that the directory is missing.
         drop(std::fs::create_dir_all(&directory));
         let files = DirectoryStorage::local(pool.clone(), directory.clone(), directory.join("marked"));
-        ThinStorage { pool, group: group.to_owned(), thin_pool: thin_pool.to_owned(), files }
+        ThinStorage {
+            pool,
+            group: group.to_owned(),
+            thin_pool: thin_pool.to_owned(),
+            files,
+            changes: lvm::Changes::default(),
+        }
     }
 
     fn path(&self, name: &str) -> String {
@@ -84,13 +105,13 @@ impl ThinStorage {
     }
 
     async fn run(&self, args: &[&str]) -> Result<(), StorageError> {
-        let done = lvm::run(args).await;
-        done.map(drop).map_err(|words| self.failed(&format!("run {}", args[0]), io::Error::other(words)))
+        let done = self.changes.run(args).await;
+        done.map_err(|words| self.failed(&format!("run {}", args[0]), io::Error::other(words)))
     }
 
     /// The thin pool, and the logical volumes in it.
     async fn look(&self) -> Result<(Row, Vec<Row>), StorageError> {
-        let columns = "lv_name,lv_size,pool_lv,segtype,zero,data_percent,metadata_percent,thin_id,lv_dm_path,vg_extent_size";
+        let columns = "lv_name,lv_size,pool_lv,segtype,zero,data_percent,metadata_percent,thin_id,lv_dm_path,vg_extent_size,lv_health_status";
         let rows = lvm::report("lvs", columns, &format!("vg_name={}", self.group)).await;
         let mut rows = rows.map_err(|words| self.unusable(words))?;
         let has = |row: &Row, column, text: &str| value::<String>(row, column) == text;
@@ -98,6 +119,11 @@ impl ThinStorage {
         let pool =
             rows.iter().find(|row| has(row, "lv_name", &self.thin_pool) && has(row, "segtype", "thin-pool"));
         let pool = pool.cloned().ok_or_else(|| self.unusable(format!("there is no LVM thin pool {path}")))?;
+        if has(&pool, "lv_health_status", "failed") || has(&pool, "lv_health_status", "metadata_read_only") {
+            return Err(
+                self.unusable(format!("the metadata of {path} is full or damaged: see `man lvmthin`"))
+            );
+        }
         if !has(&pool, "zero", "1") {
             return Err(self.unusable(format!(
                 "VMs could read the deleted data of others: run `lvchange --zero y {path}`"
@@ -131,7 +157,17 @@ impl ThinStorage {
 
     async fn make_blank(&self, name: &str, size_bytes: u64) -> Result<(), StorageError> {
         let (size, pool) = (format!("{size_bytes}b"), self.path(&self.thin_pool));
-        self.run(&["lvcreate", "--name", name, "--virtualsize", &size, "--thinpool", &pool]).await
+        self.run(&[
+            "lvcreate",
+            NO_AUTOACTIVATION,
+            "--name",
+            name,
+            "--virtualsize",
+            &size,
+            "--thinpool",
+            &pool,
+        ])
+        .await
     }
 
     /// Does nothing if the copy exists.
@@ -141,7 +177,16 @@ impl ThinStorage {
         }
         self.require(volume, snapshot).await?;
         let origin = self.path(&name_of(volume, snapshot));
-        self.run(&["lvcreate", "--snapshot", "--setactivationskip=n", "--name", name, &origin]).await
+        self.run(&[
+            "lvcreate",
+            "--snapshot",
+            "--setactivationskip=n",
+            NO_AUTOACTIVATION,
+            "--name",
+            name,
+            &origin,
+        ])
+        .await
     }
 
     async fn remove(&self, is_meant: impl Fn(&str) -> bool) -> Result<(), StorageError> {
@@ -200,13 +245,7 @@ impl StorageDriver for ThinStorage {
     }
 
     async fn space(&self) -> Result<Space, StorageError> {
-        let (pool, _) = self.look().await?;
-        let total_bytes: u64 = value(&pool, "lv_size");
-        // A thin pool is also full when its metadata is.
-        let column =
-            if value::<f64>(&pool, "metadata_percent") > 50.0 { "metadata_percent" } else { "data_percent" };
-        let used = used(&pool, "data_percent").max(used(&pool, column));
-        Ok(Space { total_bytes, free_bytes: total_bytes.saturating_sub(used) })
+        Ok(space(&self.look().await?.0))
     }
 
     async fn create(&self, volume: Uid, size_bytes: u64) -> Result<u64, StorageError> {
@@ -287,6 +326,8 @@ impl StorageDriver for ThinStorage {
     }
 
     async fn used_bytes(&self, volume: Uid) -> Result<u64, StorageError> {
+        // LVM knows it only of an active volume.
+        self.device(volume, None).await?;
         Ok(used(&self.require(volume, None).await?, "data_percent"))
     }
 
@@ -342,5 +383,20 @@ impl StorageDriver for ThinStorage {
 
     async fn delete_state(&self, vm: Uid) -> Result<(), StorageError> {
         self.files.delete_state(vm).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rounding_of_a_large_pool_does_not_count_as_room() {
+        let free = |percent: &str| {
+            let columns = [("lv_size", (14_u64 << 40).to_string()), ("data_percent", percent.to_owned())];
+            space(&columns.map(|(name, value)| (name.to_owned(), value)).into()).free_bytes
+        };
+        assert!(free("99.99") < 1 << 20);
+        assert_eq!(free("0.00"), 14 << 40);
     }
 }

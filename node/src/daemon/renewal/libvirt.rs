@@ -89,7 +89,7 @@ async fn share(pki: &Path, credentials: &Credentials, is_told: bool) -> bool {
             return false;
         }
     }
-    reload(&RealRunner, Path::new("/run/systemd/system").exists()).await
+    reload(&RealRunner, crate::systemd::runs()).await
 }
 
 /// Returns whether libvirtd uses the certificate, or will at its start.
