@@ -169,6 +169,7 @@ async fn an_osd_is_renamed_crashes_and_loses_its_directory() {
             bench.shows("cluster fault list", "ceph.osd-crashed").await;
         }
         bench.shows("cluster fault list", "OSD 2 on hv3 keeps crashing").await;
+        bench.shows("storage status", "OSD 2 on hv3 keeps crashing").await;
         bench.root("hv3", "sleep 10; ! pidof ceph-osd && rm -r /var/lib/pvc/ceph/osd.2").await.unwrap();
         bench.refused(&format!("storage osd add hv3 {renamed} --overwrite"), "osd-expendable").await;
         bench.root("hv3", "truncate -s 2G /var/lib/pvc/db.img").await.unwrap();
@@ -213,6 +214,56 @@ async fn a_removed_coordinator_comes_back() {
         bench.local(&["start", "hv3"]).await;
         bench.root("hv3", "touch /run/pvc-local/hold-pvcd; kill -KILL $(pidof pvcd); true").await.unwrap();
         bench.follow("A removed host comes back").await;
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "make test-long"]
+async fn the_monitors_are_rebuilt_under_running_daemons_and_an_old_one_returns() {
+    survives("hv1", async |bench, _| {
+        let ceph = "cd /var/lib/pvc/ceph; timeout 20 ceph -c ceph.conf -k admin.keyring";
+        let has = async |monitors: &str| {
+            let line = format!("{ceph} mon stat | grep '{monitors}'");
+            eventually(monitors, SOON, async || bench.root("hv1", &line).await.ok()).await
+        };
+        bench.typed("vm stop web1").await;
+        bench.local(&["kill", "hv3", "--what", "host"]).await;
+        bench.typed("cluster voter remove hv3").await;
+        has("2 mons").await;
+        for host in ["hv1", "hv2"] {
+            bench.root(host, "kill -STOP $(pidof ceph-mon)").await.unwrap();
+        }
+        for host in ["hv1", "hv2"] {
+            bench
+                .root(host, &format!("rm -r /var/lib/pvc/ceph/mon.{host}; kill -KILL $(pidof ceph-mon)"))
+                .await
+                .unwrap();
+        }
+        bench.typed("storage ceph rebuild --force").await;
+        has("2 mons.*quorum 0,1").await;
+        bench.root("hv1", &format!("{ceph} config-key set rebuilt yes")).await.unwrap();
+
+        bench.local(&["start", "hv3"]).await;
+        eventually("the old monitor", SOON, async || bench.root("hv3", "pidof ceph-mon").await.ok()).await;
+        bench
+            .root("hv3", "touch /run/pvc-local/hold-pvcd; kill -KILL $(pidof pvcd); sleep 10")
+            .await
+            .unwrap();
+        bench.root("hv2", "kill -KILL $(pidof ceph-mon); sleep 20").await.unwrap();
+        bench.follow("A removed host comes back").await;
+        has("3 mons.*quorum 0,1,2").await;
+        bench
+            .root("hv1", &format!("{ceph} config-key get rebuilt"))
+            .await
+            .expect("the old store has not won");
+
+        bench.typed(&format!("storage osd add hv3 {DISK}")).await;
+        assert!(!bench.root("hv1", &format!("{ceph} auth ls")).await.unwrap().contains("mon.\n"));
+        // As a rebuild of 0.2.0 has done.
+        bench.root("hv1", &format!("{ceph} auth import -i mon.hv1/keyring")).await.unwrap();
+        bench.typed("storage ceph rotate-keys").await;
+        bench.typed("vm start web1").await;
     })
     .await;
 }

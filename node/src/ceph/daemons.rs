@@ -48,6 +48,8 @@ pub struct CephDaemons {
     /// Rotates among the reports that are due, so that one that fails blocks no other.
     turn: usize,
     next_osd_map: Instant,
+    /// In the last pass. Then another key is that of a rotation, in which all monitors must restart at once.
+    has_had_monitor_key: bool,
 }
 
 impl CephDaemons {
@@ -58,6 +60,7 @@ impl CephDaemons {
             reported: BTreeMap::new(),
             turn: 0,
             next_osd_map: Instant::now(),
+            has_had_monitor_key: false,
         }
     }
 
@@ -232,10 +235,22 @@ impl CephDaemons {
         } else if let Some(admin) =
             access.admin.as_ref().filter(|admin| admin.begun && rekey::is_due(&data, admin))
         {
+            // It may be from before a rebuild. With the key, it would replace the stores of the new monitors.
+            let is_dropped = !self.has_had_monitor_key
+                && access
+                    .client()
+                    .monitors()
+                    .await
+                    .is_ok_and(|listed| !listed.contains(&monitor.me.to_string()));
             let manager = format!("mgr.{}", monitor.me);
             self.stop(&manager).await?;
             self.stop(&name).await?;
-            rekey::apply(&data, &monitor.places.data(&manager), admin).map_err(failed_at(&data))?;
+            match is_dropped {
+                true => monitor.set_aside()?,
+                false => {
+                    rekey::apply(&data, &monitor.places.data(&manager), admin).map_err(failed_at(&data))?
+                }
+            }
         } else if data.join(RECOVER_MONITOR_MARK).exists() {
             self.recover_monitor(monitor, access).await?;
         } else if data.exists() && (is_hypervisor || self.has_ended(&name).await?) {
@@ -256,6 +271,7 @@ impl CephDaemons {
                 }
             }
         }
+        self.has_had_monitor_key = access.admin.as_ref().is_some_and(|admin| !rekey::is_due(&data, admin));
         match &access.admin {
             Some(admin) if !data.exists() && (admin.founds || admin.begun) => {
                 // Those of an earlier membership may still run.

@@ -100,7 +100,7 @@ impl Monitor<'_> {
             self.first_map(access, &map).await?;
         }
         empty_directory(&new)?;
-        replace(&keys, &first_keys(access, admin)).map_err(failed_at(&keys))?;
+        replace(&keys, &(monitor_keyring(admin) + &client_keys(access, admin))).map_err(failed_at(&keys))?;
         let make = self
             .offline(&new)
             .arg("--mkfs")
@@ -132,7 +132,7 @@ impl Monitor<'_> {
         admin: &CephAdmin,
     ) -> Result<(), String> {
         let write = |name, text: &str| replace(&new.join(name), text).map_err(failed_at(new));
-        write("keyring", &(keyring("mon.", admin.monitor_key.expose()) + "\tcaps mon = \"allow *\"\n"))?;
+        write("keyring", &monitor_keyring(admin))?;
         write(FSID, &access.fsid.to_string())?;
         if access.pools.is_empty() {
             write(UNUSED, "")?;
@@ -166,17 +166,17 @@ impl Monitor<'_> {
     }
 }
 
-/// The keys with which a new cluster begins.
-pub(super) fn first_keys(access: &CephAccess, admin: &CephAdmin) -> String {
-    let all =
-        |daemons: &[&str]| daemons.iter().map(|d| format!("\tcaps {d} = \"allow *\"\n")).collect::<String>();
-    let disks = "\tcaps mon = \"profile rbd\"\n\tcaps osd = \"profile rbd\"\n\tcaps mgr = \"profile rbd\"\n";
-    [
-        keyring("mon.", admin.monitor_key.expose()) + &all(&["mon"]),
-        keyring("client.admin", admin.key.expose()) + &all(&["mon", "osd", "mgr"]),
-        keyring(&format!("client.{}", access.user), access.key.expose()) + disks,
-    ]
-    .concat()
+/// With these caps, the leader can log in and install the other keys. In Ceph's database, this key would override every later one.
+pub(super) fn monitor_keyring(admin: &CephAdmin) -> String {
+    keyring("mon.", admin.monitor_key.expose()) + "\tcaps mon = \"allow *\"\n"
+}
+
+/// The logins with which a new cluster begins.
+pub(super) fn client_keys(access: &CephAccess, admin: &CephAdmin) -> String {
+    let caps =
+        |caps: &str| ["mon", "osd", "mgr"].map(|daemon| format!("\tcaps {daemon} = \"{caps}\"\n")).concat();
+    let of_admin = keyring("client.admin", admin.key.expose()) + &caps("allow *");
+    of_admin + &keyring(&format!("client.{}", access.user), access.key.expose()) + &caps("profile rbd")
 }
 
 pub(super) async fn make_manager(

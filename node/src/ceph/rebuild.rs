@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::files::{keyring, replace};
 use super::label::OsdDisk;
-use super::monitor::{Monitor, first_keys};
+use super::monitor::{Monitor, client_keys, monitor_keyring};
 use super::tool::{empty_directory, failed_at, run};
 use super::{OsdError, Osds};
 
@@ -140,10 +140,10 @@ impl Osds {
         let unpack = Cmd::new("tar").args(["--extract", "--gzip", "--file=../received.tgz"]);
         run(unpack.current_dir(&new), TOOL_TIMEOUT).await?;
         monitor.first_map(&access, &map).await?;
-        replace(&keys, &first_keys(&access, admin)).map_err(failed_at(&keys))?;
+        replace(&keys, &client_keys(&access, admin)).map_err(failed_at(&keys))?;
         let rebuild = self.monstore_tool(&new).args(["rebuild", "--", "--keyring"]).arg(&keys);
         run(rebuild.arg("--monmap").arg(&map), TOOL_TIMEOUT).await?;
-        fs::copy(&keys, new.join("keyring")).map_err(failed_at(&new))?;
+        replace(&new.join("keyring"), &monitor_keyring(admin)).map_err(failed_at(&new))?;
         self.skip_used_client_ids(&monitor, &new).await?;
         monitor.install(&new, &access, admin).await?;
         self.changed.notify_one();

@@ -5,7 +5,8 @@ use std::io;
 use std::path::Path;
 
 use super::CephAdmin;
-use super::files::{keyring, replace};
+use super::files::replace;
+use super::monitor::monitor_keyring;
 
 /// Whether the monitor with this directory has another key.
 pub(super) fn is_due(monitor: &Path, admin: &CephAdmin) -> bool {
@@ -17,7 +18,5 @@ pub(super) fn apply(monitor: &Path, manager: &Path, admin: &CephAdmin) -> io::Re
     if manager.exists() {
         fs::remove_dir_all(manager)?;
     }
-    // With these caps, the leader can log in and install the other keys.
-    let text = keyring("mon.", admin.monitor_key.expose()) + "\tcaps mon = \"allow *\"\n";
-    replace(&monitor.join("keyring"), &text)
+    replace(&monitor.join("keyring"), &monitor_keyring(admin))
 }

@@ -128,9 +128,7 @@ async fn store_new_keys(
 ) -> Result<(), Status> {
     let ceph = storage.own_ceph(world)?;
     let old = world.ceph().expect("own_ceph has found it");
-    let opened = storage.0.vault.open(KEYS_OWNER, &old.keys.0).map_err(|error| error.to_string());
-    let old_keys = opened.and_then(|text| CephKeys::read(&text).ok_or("they are damaged".to_owned()));
-    let disks = old_keys.map_err(|detail| CephError::Sealed { detail })?.disks;
+    let disks = open_keys(storage, old)?.disks;
     let (user, keys) = (next_user(&old.user, storage.0.wall_now()), CephKeys { disks, ..storage.new_keys() });
     let command = Command::SetCephLogin {
         old_keys: old.keys.clone(),
@@ -141,13 +139,34 @@ async fn store_new_keys(
     storage.0.check(caller, world, &command).map_err(refuse)?;
     let monitors = require_all_monitors(world, &ceph).await?;
     for entity in ceph.entities().await? {
-        if entity.strip_prefix("mgr.").is_some_and(|host| !monitors.contains(host)) {
+        // A rebuild of 0.2.0 has stored the monitors' key, which would override the new one.
+        if entity == "mon." || entity.strip_prefix("mgr.").is_some_and(|host| !monitors.contains(host)) {
             ceph.revoke(&entity).await?;
         }
     }
     ceph.add_user(&user, &keys.client).await?;
     storage.0.submit(caller, command, request_id).await?;
     Ok(())
+}
+
+/// Shuts out the monitors from before a rebuild. They have higher map numbers, so the new ones would copy their outdated stores.
+pub(super) async fn replace_monitor_key(storage: &Storage, caller: &Caller) -> Result<(), Status> {
+    let world = storage.0.core.world();
+    let Some(old) = world.ceph() else { return Ok(()) };
+    let keys = CephKeys { monitor: storage.new_keys().monitor, ..open_keys(storage, old)? };
+    let command = Command::SetCephLogin {
+        old_keys: old.keys.clone(),
+        monitors: Vec::new(),
+        user: old.user.clone(),
+        keys: storage.seal(&keys)?,
+    };
+    storage.0.submit(caller, command, "").await.map(drop)
+}
+
+fn open_keys(storage: &Storage, ceph: &StoredCeph) -> Result<CephKeys, CephError> {
+    let opened = storage.0.vault.open(KEYS_OWNER, &ceph.keys.0).map_err(|error| error.to_string());
+    let keys = opened.and_then(|text| CephKeys::read(&text).ok_or("they are damaged".to_owned()));
+    keys.map_err(|detail| CephError::Sealed { detail })
 }
 
 /// Monitors with different keys can't form a quorum, so all must get the new one together. Returns their names.

@@ -115,7 +115,7 @@ impl StorageService for Storage {
     }
 
     async fn rebuild_ceph(&self, request: Request<v1::RebuildCephRequest>) -> Reply<v1::Storage> {
-        rebuild::run(self, request.into_inner().force).await?;
+        rebuild::run(self, Caller::of(&request)?, request.get_ref().force).await?;
         Ok(Response::new(self.look(&self.0.core.world()).await))
     }
 

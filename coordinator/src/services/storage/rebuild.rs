@@ -19,8 +19,9 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::osds::HOST_WITHIN;
-use super::{SUBJECT, Storage, adoption};
+use super::{SUBJECT, Storage, adoption, login};
 use crate::core::ceph::Ceph;
+use crate::services::caller::Caller;
 use crate::services::hosts::in_time_of;
 use crate::services::shared::refuse;
 use crate::services::vm::host::host;
@@ -34,7 +35,7 @@ const FORCE: &str = "bring them back; --force continues without them, and then t
 static REBUILDING: Mutex<()> = Mutex::const_new(());
 
 /// Continues even if the caller disconnects.
-pub(super) async fn run(storage: &Storage, force: bool) -> Result<(), Status> {
+pub(super) async fn run(storage: &Storage, caller: Caller, force: bool) -> Result<(), Status> {
     let storage = Storage(storage.0.clone());
     let rebuild = async move {
         let _alone = REBUILDING.lock().await;
@@ -44,7 +45,9 @@ pub(super) async fn run(storage: &Storage, force: bool) -> Result<(), Status> {
         let nodes: Vec<Name> = reachable.map(|node| node.meta.name.clone()).collect();
         if !has_quorum(&ceph).await {
             refuse_survivors(&storage, &world, &nodes, force).await?;
-            make_monitor(&storage, &world, &nodes, force).await?;
+            let source = collect_maps(&storage, &world, &nodes, force).await?;
+            login::replace_monitor_key(&storage, &caller).await?;
+            make_monitor(&storage, &world, &source).await?;
         }
         // The other coordinators add their monitors meanwhile, and each causes an election.
         let deadline = Instant::now() + QUORUM_TIMEOUT;
@@ -95,7 +98,8 @@ async fn refuse_survivors(
     Ok(())
 }
 
-async fn make_monitor(storage: &Storage, world: &World, nodes: &[Name], force: bool) -> Result<(), Status> {
+/// Returns the node that has the newest.
+async fn collect_maps(storage: &Storage, world: &World, nodes: &[Name], force: bool) -> Result<Name, Status> {
     let (shared, keys) = (&storage.0, storage.saved_disk_keys()?);
     let mut calls = Vec::new();
     for node in nodes {
@@ -110,7 +114,11 @@ async fn make_monitor(storage: &Storage, world: &World, nodes: &[Name], force: b
         });
     }
     let collections = try_join_all(calls).await?;
-    let source = newest(&collections, force).map_err(refuse)?;
+    newest(&collections, force).cloned().map_err(refuse)
+}
+
+async fn make_monitor(storage: &Storage, world: &World, source: &Name) -> Result<(), Status> {
+    let shared = &storage.0;
     let (mut from, mut to) = (host(shared, world, source).await?, host(shared, world, &shared.node).await?);
     let mut offset = 0;
     loop {
