@@ -43,6 +43,16 @@ until grep -q vda /proc/partitions; do sleep 1; done
 echo "agent: ready"
 while :; do grep vda /proc/partitions; sleep 1; done
 """
+# The first process of a guest that suspends itself to RAM.
+SLEEPER = r"""#!/bin/busybox sh
+export PATH=/bin
+mkdir -p /sys
+mount -t sysfs sys /sys
+echo "agent: ready"
+echo deep >/sys/power/mem_sleep
+echo mem >/sys/power/state
+while :; do sleep 1; done
+"""
 # In the place of libvirt's program that writes a guest's memory: 128 kB/s. The zero pages of 4 GiB take over a minute.
 SLOW_WRITER = """#!/bin/sh
 while [ "$(head -c 12800 | wc -c)" -gt 0 ]; do sleep 0.1; done
@@ -138,8 +148,8 @@ def with_program(initramfs, name, text):
     return initramfs
 
 
-def start_with_agent(start_cluster, guest, agent):
-    hosts = start_cluster("--hosts 1")
+def start_with_agent(start_cluster, guest, agent, host_count=1):
+    hosts = start_cluster(f"--hosts {host_count}")
     shutil.copy(guest / "vmlinuz", hosts.folder / "shared")
     initramfs = with_program((guest / "initramfs.cpio").read_bytes(), "agent", agent)
     (hosts.folder / "shared" / "initramfs.cpio").write_bytes(initramfs)
@@ -214,8 +224,27 @@ def test_a_paused_guest_migrates_paused(start_cluster):
     pvc("vm migrate db -t hv2")
     wait_for("the pause on the target", lambda: reports_pause("hv2"))
     assert hosts.local("exec hv2 virsh domstate db").strip() == "paused"
+    if "QEMU 7." in hosts.local("exec hv2 virsh version"):
+        refused("vm migrate db -t hv3", "has not run since its last migration")
+    else:
+        pvc("vm migrate db -t hv3")
+        pvc("vm migrate db -t hv2")
+    assert hosts.local("exec hv2 virsh domstate db").strip() == "paused"
     pvc("vm start db")
     wait_for("a running guest", lambda: hosts.local("exec hv2 virsh domstate db").strip() == "running", within=20)
+    pvc("vm migrate db -t hv1")
+
+
+def test_a_guest_that_sleeps_is_woken_for_its_migration(start_cluster, guest):
+    hosts = start_with_agent(start_cluster, guest, SLEEPER, host_count=2)
+
+    def state():
+        node = pvc("vm info db")["status"]["placement"]["node"]
+        return hosts.local(f"exec {node} virsh domstate db").strip()
+
+    wait_for("its sleep", lambda: state() == "pmsuspended", within=60)
+    pvc("vm migrate db", within=120)
+    assert state() == "running"
 
 
 def test_a_job_that_libvirt_has_restored_without_its_data_is_named_until_a_restart(start_cluster):

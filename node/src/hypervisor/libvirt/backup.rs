@@ -45,9 +45,6 @@ const LIVE: u32 = sys::VIR_DOMAIN_AFFECT_LIVE;
 /// How long an earlier copy may take to end when it is cancelled.
 const OLD_ENDS: Duration = Duration::from_secs(20);
 
-/// How long a guest may stand still while its memory is written.
-const MEMORY_WITHIN: Duration = Duration::from_secs(900);
-
 pub(super) const REQUEST: &str = "copy the disks";
 /// How often to look whether a copy has ended.
 const LOOK: Duration = Duration::from_millis(400);
@@ -70,7 +67,7 @@ impl Copy {
             |detail: &str| Err(HypervisorError::Refused { request: REQUEST, detail: detail.to_owned() });
         let begun = copies.clone();
         let has_memory = matches!(moment, Moment::WithMemory(_));
-        let long = Terms { deadline: if has_memory { MEMORY_WITHIN } else { terms.deadline }, ..terms };
+        let long = Terms { deadline: if has_memory { memory::TIMEOUT } else { terms.deadline }, ..terms };
         let begin = move |c: &Arc<Connection>| begin(&find(c, uid)?, uid, &begun, &moment);
         // Saving the memory may take minutes, and fill the pool.
         let abort_saving = async {

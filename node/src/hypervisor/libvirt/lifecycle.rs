@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use pvc_model::Uid;
 use virt::domain::Domain;
-use virt::error::ErrorNumber;
+use virt::error::{Error, ErrorNumber};
 use virt::sys;
 
 use super::connection::Connection;
@@ -43,7 +43,7 @@ impl Libvirt {
         let spec = spec.clone();
         let memory = memory.to_owned();
         let starting = self.starting.clone();
-        let terms = self.terms(self.config.long_deadline, true);
+        let terms = self.terms(memory::TIMEOUT, true);
         let work = move |c: &Arc<Connection>| {
             starting.lock().insert(spec.uid);
             let restored = memory::restore(c, &spec, &memory);
@@ -54,10 +54,8 @@ impl Libvirt {
     }
 
     pub(super) async fn press_power_button(&self, uid: Uid) -> Result<(), HypervisorError> {
-        let press = move |c: &Arc<Connection>| match find(c, uid)?
-            .shutdown_flags(sys::VIR_DOMAIN_SHUTDOWN_ACPI_POWER_BTN)
-        {
-            Ok(_) => Ok(()),
+        let press = move |c: &Arc<Connection>| match press_awake(&find(c, uid)?) {
+            Ok(()) => Ok(()),
             // The test driver has no power button, only one way to shut down.
             Err(e) if matches!(e.code(), ErrorNumber::InvalidArg | ErrorNumber::NoSupport) => {
                 find(c, uid)?.shutdown()?;
@@ -116,6 +114,20 @@ impl Libvirt {
         };
         self.change(REQUEST, go_on).await
     }
+}
+
+/// Wakes a guest that has suspended itself.
+pub(super) fn wake(domain: &Domain) -> Result<(), Error> {
+    if domain.get_state()?.0 == sys::VIR_DOMAIN_PMSUSPENDED {
+        domain.pm_wakeup(0)?;
+    }
+    Ok(())
+}
+
+/// libvirt refuses the button of a guest that sleeps.
+fn press_awake(domain: &Domain) -> Result<(), Error> {
+    wake(domain)?;
+    domain.shutdown_flags(sys::VIR_DOMAIN_SHUTDOWN_ACPI_POWER_BTN).map(drop)
 }
 
 fn start(connection: &Connection, uid: Uid, xml: &str) -> Result<(), CallError> {

@@ -3,6 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
+use std::time::Duration;
 
 use pvc_model::Uid;
 use serde_json::json;
@@ -14,6 +15,9 @@ use super::connection::Connection;
 use super::threads::CallError;
 use super::{disks, qmp, size};
 use crate::hypervisor::{GuestSpec, HypervisorError, xml};
+
+/// For writing or reading the memory of a guest.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The file begins with libvirt's `virQEMUSaveHeader`. The domain's XML, a cookie and 64 KiB of zeros for changes follow.
 const HEADER_BYTES: usize = 92;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use pvc_coordinator::core::{Probe as _, TcpProbe};
 use pvc_model::Uid;
 use pvc_model::fence::HostLiveness;
+use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use virt::domain::Domain;
@@ -22,6 +23,7 @@ use virt::sys;
 use super::connection::Connection;
 use super::events::Notices;
 use super::jobs::{self, Job};
+use super::qmp;
 use super::threads::CallError;
 use crate::hypervisor::{MigrateError, MigrationOrder, MigrationReport, xml};
 use crate::storage::DiskSource;
@@ -143,10 +145,13 @@ fn prepare(
             return Err(MigrateError::Failed { detail: "it is still being received here".to_owned() });
         }
     }
-    super::mirror::end_forgotten(&domain).map_err(|error| match error {
+    let call_failed = |error| match error {
         CallError::Libvirt(error) => failed(error),
         CallError::Said(error) => MigrateError::Failed { detail: error.to_string() },
-    })?;
+    };
+    super::mirror::end_forgotten(&domain).map_err(call_failed)?;
+    // With QEMU 7.2, libvirt would never end the migration of a guest that sleeps.
+    super::lifecycle::wake(&domain).map_err(failed)?;
     super::ownership::reclaim_disks(&domain).map_err(failed)?;
     let here = domain.get_xml_desc(XML_MIGRATABLE).map_err(failed)?;
     let is_paused = domain.get_state().map_err(failed)?.0 == sys::VIR_DOMAIN_PAUSED;
@@ -154,6 +159,11 @@ fn prepare(
     if is_paused && xml::has_unshared_variables(&here, &order.disks) {
         let detail = "it is paused, and would lose its UEFI variables; `pvc vm start` resumes it".to_owned();
         return Err(MigrateError::Failed { detail });
+    }
+    if is_paused && may_have_inactive_disks(&connection, &domain).map_err(call_failed)? {
+        let detail =
+            "it has not run since its last migration, and this QEMU would crash; `pvc vm start` resumes it";
+        return Err(MigrateError::Failed { detail: detail.to_owned() });
     }
     let there = xml::with_stamp(&here, order.stamp)
         .and_then(|there| xml::without_dynamic_labels(&there))
@@ -213,6 +223,21 @@ fn prepare(
         return Err(MigrateError::Failed { detail: "it was cancelled before it began".to_owned() });
     }
     Ok(Ready { domain, connection, destination, params, flags })
+}
+
+/// The disks of a guest that has arrived paused are inactive until it runs. QEMU before 10 aborts if it sends such a guest on, and
+/// does not show that state. But any I/O since the arrival rules it out.
+fn may_have_inactive_disks(connection: &Connection, domain: &Domain) -> Result<bool, CallError> {
+    if connection.get_hyp_version()? >= 10_000_000
+        || qmp::call(domain, "query-migrate", json!({}))?["status"].is_null()
+    {
+        return Ok(false);
+    }
+    let disks = qmp::call(domain, "query-blockstats", json!({}))?;
+    let disks = disks.as_array().map(Vec::as_slice).unwrap_or_default();
+    let is_unused =
+        |disk: &Value| ["rd_operations", "wr_operations"].iter().all(|count| disk["stats"][count] == 0);
+    Ok(!disks.is_empty() && disks.iter().all(is_unused))
 }
 
 /// Both sides must know that parameter, as libvirt does from 10.9 on.
