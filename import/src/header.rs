@@ -83,13 +83,16 @@ struct Magic {
     stream: &'static str,
 }
 
-const STREAMS: [Magic; 12] = [
+const STREAMS: [Magic; 15] = [
     Magic { offset: 0, bytes: b"\x1f\x8b\x08", stream: "a gzip file" },
     Magic { offset: 0, bytes: b"\xfd7zXZ\0", stream: "an xz file" },
     Magic { offset: 0, bytes: ZSTD_MAGIC, stream: "a zstd file" },
     Magic { offset: 0, bytes: PZSTD_MAGIC, stream: "a zstd file" },
     Magic { offset: 0, bytes: b"BZh", stream: "a bzip2 file" },
     Magic { offset: 0, bytes: b"\x89LZO", stream: "an lzop file" },
+    Magic { offset: 0, bytes: b"\x04\x22\x4d\x18", stream: "an lz4 file" },
+    Magic { offset: 0, bytes: b"7z\xbc\xaf\x27\x1c", stream: "a 7z archive" },
+    Magic { offset: 0, bytes: b"QED\0", stream: "a QED image" },
     Magic { offset: 0, bytes: b"PK\x03\x04", stream: "a zip archive" },
     Magic { offset: 0, bytes: b"VMA\0", stream: "a vzdump archive" },
     Magic { offset: 257, bytes: b"ustar", stream: "a tar archive" },

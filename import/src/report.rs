@@ -48,7 +48,7 @@ impl Report {
     }
 
     /// A change that may break the guest.
-    pub(crate) fn warn(&mut self, name: &str, detail: impl Display) {
+    pub fn warn(&mut self, name: &str, detail: impl Display) {
         self.changed(name, detail);
         self.lift_last();
         self.warnings += 1;

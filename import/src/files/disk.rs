@@ -122,7 +122,13 @@ impl<'a> Described<'a> {
         content: Result<Content, Rejection>,
         report: &mut Report,
     ) {
+        let is_unchecked_copy = matches!(self.size, Size::Unknown) && !self.is_original(file);
         match content {
+            Ok(Content::Raw) if is_unchecked_copy && !file.size_bytes.is_multiple_of(512) => report.obstacle(
+                "file-complete",
+                format!("{} has {} bytes, which are no whole sectors", file.name, file.size_bytes),
+                "copy it again as a raw disk; if it is one and complete, pad it with `truncate -s %512`",
+            ),
             Ok(Content::Raw) => {
                 upload.raw = true;
                 self.compare_size(file.name, file.size_bytes, report);

@@ -149,6 +149,17 @@ fn what_is_no_whole_disk_is_refused_by_its_header() {
 }
 
 #[test]
+fn a_copy_without_a_stated_size_must_look_like_a_raw_disk() {
+    let copy = |size_bytes, magic: &[u8]| {
+        domain("raw").head("vda/copy", size_bytes, head(&[(0, magic)])).given("vda", "vda/copy")
+    };
+    sends(&copy(DISK, b""), true, 0..DISK);
+    copy(3_000_001, b"").is_refused("no whole sectors");
+    copy(IMAGE, b"QED\0").is_refused("a QED image");
+    copy(IMAGE, b"\x04\x22\x4d\x18").is_refused("an lz4 file");
+}
+
+#[test]
 fn two_disks_never_share_an_extent() {
     let renamed = |size_bytes| vmx(["db.vmdk", "db_1.vmdk"]).small("db_1.vmdk", flat(size_bytes));
     renamed(DISK).is_refused("scsi0:0 and scsi0:1, have the file \"db-flat.vmdk\"");
