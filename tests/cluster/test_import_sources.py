@@ -161,6 +161,25 @@ def test_locked_files_and_sparse_members(hosts: Cluster) -> None:
     is_refused("pvc vm import exported-a --disk vda=other", "take no --disk")
 
 
+def test_an_export_does_not_join_another_network_with_its_number(hosts: Cluster) -> None:
+    def link_is_down(network: str) -> bool:
+        pvc("vm remove db")
+        pvc("network remove 100")
+        pvc(f"network add 100 {network}")
+        said = subprocess.run(["pvc", "vm", "import", "exported-db"], capture_output=True, text=True, check=True, timeout=TIMEOUT)
+        is_down = bool(pvc("vm info db")["spec"]["nics"][0].get("linkDown"))
+        assert is_down == ("its link is down" in said.stdout + said.stderr)
+        return is_down
+
+    backend = "--description backend --subnet 10.7.0.0/24"
+    pvc(f"network add 100 {backend}")
+    pvc("vm create db --vcpus 1 --memory 32M --disk db:4M --nic network=backend")
+    pvc("vm export db exported-db")
+    assert not link_is_down(backend)
+    assert link_is_down("--description dmz --subnet 10.7.0.0/24")
+    assert link_is_down("--description backend --subnet 10.8.0.0/24")
+
+
 def test_a_continued_import_compares_what_has_arrived(hosts: Cluster) -> None:
     conf("scsi0: lvm:disk", "scsi1: lvm:large", "bios: ovmf", "efidisk0: lvm:variables,efitype=4m")
     shutil.copy(VARIABLES, "variables")

@@ -179,6 +179,10 @@ impl Map {
         Ok(())
     }
 
+    pub fn has_mappings(&self) -> bool {
+        !self.networks.of_site.is_empty() || !self.pools.of_site.is_empty()
+    }
+
     pub fn apply(&self, request: &mut ImportVmRequest, survey: &Survey) {
         request.networks = self.networks.of(&survey.networks, !request.nics.is_empty());
         request.pools = self.pools.of(&survey.storages, !self.pool.is_empty());

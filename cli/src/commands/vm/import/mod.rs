@@ -76,6 +76,12 @@ async fn prepare(
     }
     let survey = saved.describe(&mut request, depth)?;
     map.apply(&mut request, &survey);
+    if map.has_mappings() && pvc_import::ending(&request.descriptor_name) == "yaml" {
+        cx.io.note(format!(
+            "{} is an export, whose networks and pools are not mapped: use --nic and --pool",
+            source.display()
+        ));
+    }
     let plan = cx.call(PlanVmImportRequest { request: Some(request.clone()) }).await?;
     let is_new = request.ahead || request.bus != 0 || !request.buses.is_empty() || !request.images.is_empty();
     if is_new && plan.spec.is_none() {

@@ -95,7 +95,10 @@ impl SavedVmService for SavedVms {
             self.0.submit(&caller, Command::FinishExport { task: name }, &request.request_id).await?;
         let vm = committed.world.vm_by_uid(task.subject.uid());
         let vm = vm.ok_or_else(|| refuse(Rejection::not_found(task.subject.to_string())))?;
-        let content = Descriptor::of(vm, files).write().map_err(|error| status::internal(&error))?;
+        let networks = descriptor::SavedNetwork::of_vm(&committed.world, vm);
+        let content = Descriptor { networks, ..Descriptor::of(vm, files) }
+            .write()
+            .map_err(|error| status::internal(&error))?;
         let saved_as = task.subject.to_string().replace("vm/", "");
         Ok(Response::new(v1::ExportDescriptor { name: format!("{saved_as}.yaml"), content }))
     }

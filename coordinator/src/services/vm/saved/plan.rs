@@ -1,16 +1,19 @@
 //! `ImportVm`: turns a descriptor into the plan of an import. `foreign` has those of other hypervisors.
 
+use std::collections::BTreeMap;
+
 use pvc_import::{FILES_MAX, Images, Report};
 use pvc_model::command::{ImportPlan, ImportRun, disk_file, name_of_copy, prepare_copy};
+use pvc_model::network::Vni;
 use pvc_model::task::TaskFile;
-use pvc_model::vm::Mac;
+use pvc_model::vm::{Mac, VmSpec};
 use pvc_model::volume::Import;
 use pvc_model::written::{self, clip};
 use pvc_model::{Command, Name, Rejection, World};
 use pvc_proto::convert::{FieldPath, vm_spec};
 use pvc_proto::{domain_xml, v1};
 
-use super::descriptor::Descriptor;
+use super::descriptor::{Descriptor, SavedNetwork};
 use super::{FIRMWARE_KINDS, foreign};
 use crate::services::caller::Caller;
 use crate::services::shared::Shared;
@@ -81,14 +84,14 @@ pub(super) fn plan(
     if !is_export(request) {
         return foreign::plan(world, request, images);
     }
-    let import = plan_of_export(shared, world, caller, request)?;
+    let mut report = Report::default();
+    report.kept("settings", "as they were exported");
+    let import = plan_of_export(shared, world, caller, request, &mut report)?;
     let whole = |(file, _): &(TaskFile, _)| {
         let part =
             v1::FilePart { file: file.name.clone(), size_bytes: file.size_bytes, ..v1::FilePart::default() };
         v1::ImportFile { name: file.name.clone(), parts: vec![part] }
     };
-    let mut report = Report::default();
-    report.kept("settings", "as they were exported");
     if request.descriptor_name.rsplit_once('.').is_some_and(|(stem, _)| stem != import.name.as_str()) {
         report.changed("identity", "a copy has new volume names, MAC addresses and UUID");
     }
@@ -108,6 +111,7 @@ fn plan_of_export(
     world: &World,
     caller: &Caller,
     request: &v1::ImportVmRequest,
+    report: &mut Report,
 ) -> Result<ImportPlan, Rejection> {
     let origin = clip(&request.descriptor_name, FILE_NAME_CHARS_MAX).into_owned();
     let at = FieldPath::new(&origin);
@@ -126,8 +130,11 @@ fn plan_of_export(
         return Err(Rejection::invalid("choice-exists", &origin, detail));
     }
     let saved = of_export(&origin, request)?;
-    let Saved { name: old_name, descriptor: Descriptor { mut spec, mut uid, machine_type, .. }, files } =
-        saved;
+    let Saved {
+        name: old_name,
+        descriptor: Descriptor { mut spec, mut uid, machine_type, networks, .. },
+        files,
+    } = saved;
     let name = at.field("name").optional_name(&request.name)?.unwrap_or_else(|| old_name.clone());
     let subject = format!("vm/{name}");
     let root = FieldPath::new(&subject);
@@ -156,7 +163,10 @@ fn plan_of_export(
     };
     let files = files.into_iter().map(with_volume).collect::<Result<_, Rejection>>()?;
     let own_uid = document::read(world, caller, &subject, None, &mut spec)?;
-    let spec = vm_spec(&at, &spec)?;
+    let mut spec = vm_spec(&at, &spec)?;
+    if request.nics.is_empty() {
+        check_networks(world, &mut spec, &networks, report);
+    }
     domain_xml::check_numa(&subject, None, &spec)
         .map_err(|refusal| refusal.help("make `memory` and the cells agree in the .yaml file"))?;
     Ok(ImportPlan {
@@ -168,6 +178,34 @@ fn plan_of_export(
         images: Vec::new(),
         run: ImportRun::Once,
     })
+}
+
+/// A NIC's link is down if its number is another network here. Exports of earlier releases have only the numbers.
+fn check_networks(
+    world: &World,
+    spec: &mut VmSpec,
+    saved: &BTreeMap<Vni, SavedNetwork>,
+    report: &mut Report,
+) {
+    for (index, nic) in spec.nics.iter_mut().enumerate() {
+        let Some(here) = nic.attachment.network().and_then(|vni| world.networks.get(&vni.name())) else {
+            continue;
+        };
+        let name = format!("NIC {}", index + 1);
+        match saved.get(&here.vni).filter(|saved| !saved.is(here)) {
+            None => report.kept(&name, format_args!("in {}", here.called())),
+            Some(saved) => {
+                let detail = format!(
+                    "its link is down: it was in {}, but gets {}; --nic chooses another",
+                    saved.summary,
+                    here.called()
+                );
+                report.warn(&name, detail);
+                nic.link_up = false;
+                nic.addresses.clear();
+            }
+        }
+    }
 }
 
 /// Gives the NICs without a MAC address what the guest recognises the saved ones by, in their order. Otherwise it would not
