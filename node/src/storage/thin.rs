@@ -32,7 +32,8 @@ pub struct ThinStorage {
 }
 
 /// Otherwise the initramfs would activate the volume, and assemble a guest's RAID. It lacks PVC's rule for udev.
-const NO_AUTOACTIVATION: &str = "--setautoactivation=n";
+const SKIP_AT_BOOT: &str = "--setactivationskip=y";
+const IGNORE_SKIP: &str = "--ignoreactivationskip";
 
 fn name_of(volume: Uid, snapshot: Option<&Name>) -> String {
     snapshot.map_or_else(|| format!("pvc-{volume}"), |snapshot| format!("pvc-{volume}+{snapshot}"))
@@ -45,6 +46,9 @@ fn used(row: &Row, column: &str) -> u64 {
 
 fn space(pool: &Row) -> Space {
     let total_bytes: u64 = value(pool, "lv_size");
+    if value::<String>(pool, "lv_health_status") == "metadata_read_only" {
+        return Space { total_bytes, free_bytes: 0 };
+    }
     // A thin pool is also full when its metadata is.
     let column =
         if value::<f64>(pool, "metadata_percent") > 50.0 { "metadata_percent" } else { "data_percent" };
@@ -119,7 +123,7 @@ impl ThinStorage {
         let pool =
             rows.iter().find(|row| has(row, "lv_name", &self.thin_pool) && has(row, "segtype", "thin-pool"));
         let pool = pool.cloned().ok_or_else(|| self.unusable(format!("there is no LVM thin pool {path}")))?;
-        if has(&pool, "lv_health_status", "failed") || has(&pool, "lv_health_status", "metadata_read_only") {
+        if has(&pool, "lv_health_status", "failed") {
             return Err(
                 self.unusable(format!("the metadata of {path} is full or damaged: see `man lvmthin`"))
             );
@@ -150,7 +154,7 @@ impl ThinStorage {
         let path = self.path(&name_of(volume, snapshot));
         if !Path::new(&path).exists() {
             self.require(volume, snapshot).await?;
-            self.run(&["lvchange", "--activate=y", "--ignoreactivationskip", &path]).await?;
+            self.run(&["lvchange", "--activate=y", IGNORE_SKIP, &path]).await?;
         }
         Ok(path.into())
     }
@@ -159,7 +163,8 @@ impl ThinStorage {
         let (size, pool) = (format!("{size_bytes}b"), self.path(&self.thin_pool));
         self.run(&[
             "lvcreate",
-            NO_AUTOACTIVATION,
+            SKIP_AT_BOOT,
+            IGNORE_SKIP,
             "--name",
             name,
             "--virtualsize",
@@ -181,7 +186,8 @@ impl ThinStorage {
             "lvcreate",
             "--snapshot",
             "--setactivationskip=n",
-            NO_AUTOACTIVATION,
+            SKIP_AT_BOOT,
+            IGNORE_SKIP,
             "--name",
             name,
             &origin,

@@ -5,7 +5,7 @@ use std::fs::File;
 use async_trait::async_trait;
 use pvc_model::{Name, Uid};
 
-use super::{ThinStorage, name_of};
+use super::{IGNORE_SKIP, ThinStorage, name_of};
 use crate::storage::lvm::{Row, value};
 use crate::storage::stream::{Checkpoint, Device, FileTarget, Room, Source, Target};
 use crate::storage::{StorageDriver as _, StorageError};
@@ -34,7 +34,7 @@ impl ThinTarget {
 
     /// After a reboot it may not be active.
     async fn activate(&self) -> Result<(), StorageError> {
-        self.pool.run(&["lvchange", "--activate=y", &self.path()]).await
+        self.pool.run(&["lvchange", "--activate=y", IGNORE_SKIP, &self.path()]).await
     }
 }
 
