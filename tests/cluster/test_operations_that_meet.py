@@ -224,6 +224,7 @@ def test_a_paused_guest_migrates_paused(start_cluster):
     pvc("vm migrate db -t hv2")
     wait_for("the pause on the target", lambda: reports_pause("hv2"))
     assert hosts.local("exec hv2 virsh domstate db").strip() == "paused"
+    volume("resize db 8M")
     if "QEMU 7." in hosts.local("exec hv2 virsh version"):
         refused("vm migrate db -t hv3", "has not run since its last migration")
     else:

@@ -13,7 +13,6 @@ use std::time::Duration;
 use pvc_coordinator::core::{Probe as _, TcpProbe};
 use pvc_model::Uid;
 use pvc_model::fence::HostLiveness;
-use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use virt::domain::Domain;
@@ -23,7 +22,6 @@ use virt::sys;
 use super::connection::Connection;
 use super::events::Notices;
 use super::jobs::{self, Job};
-use super::qmp;
 use super::threads::CallError;
 use crate::hypervisor::{MigrateError, MigrationOrder, MigrationReport, xml};
 use crate::storage::DiskSource;
@@ -160,11 +158,7 @@ fn prepare(
         let detail = "it is paused, and would lose its UEFI variables; `pvc vm start` resumes it".to_owned();
         return Err(MigrateError::Failed { detail });
     }
-    if is_paused && may_have_inactive_disks(&connection, &domain).map_err(call_failed)? {
-        let detail =
-            "it has not run since its last migration, and this QEMU would crash; `pvc vm start` resumes it";
-        return Err(MigrateError::Failed { detail: detail.to_owned() });
-    }
+    super::inactive_disks::refuse(&domain, "send the guest").map_err(call_failed)?;
     let there = xml::with_stamp(&here, order.stamp)
         .and_then(|there| xml::without_dynamic_labels(&there))
         .map_err(|e| {
@@ -223,21 +217,6 @@ fn prepare(
         return Err(MigrateError::Failed { detail: "it was cancelled before it began".to_owned() });
     }
     Ok(Ready { domain, connection, destination, params, flags })
-}
-
-/// The disks of a guest that has arrived paused are inactive until it runs. QEMU before 10 aborts if it sends such a guest on, and
-/// does not show that state. But any I/O since the arrival rules it out.
-fn may_have_inactive_disks(connection: &Connection, domain: &Domain) -> Result<bool, CallError> {
-    if connection.get_hyp_version()? >= 10_000_000
-        || qmp::call(domain, "query-migrate", json!({}))?["status"].is_null()
-    {
-        return Ok(false);
-    }
-    let disks = qmp::call(domain, "query-blockstats", json!({}))?;
-    let disks = disks.as_array().map(Vec::as_slice).unwrap_or_default();
-    let is_unused =
-        |disk: &Value| ["rd_operations", "wr_operations"].iter().all(|count| disk["stats"][count] == 0);
-    Ok(!disks.is_empty() && disks.iter().all(is_unused))
 }
 
 /// Both sides must know that parameter, as libvirt does from 10.9 on.

@@ -58,6 +58,7 @@ pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<
             let new_size = size_to_grow_to(domain.get_block_info(&target, 0)?.capacity, mirror)?;
             super::view::close(domain, None)?;
             if let Some(bytes) = new_size {
+                super::inactive_disks::refuse(domain, REQUEST)?;
                 domain.block_resize(&target, bytes, sys::VIR_DOMAIN_BLOCK_RESIZE_BYTES)?;
             }
             release(domain, &mark)?;

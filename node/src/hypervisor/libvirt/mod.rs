@@ -15,6 +15,7 @@ mod disks;
 mod events;
 mod host_cpu;
 mod host_facts;
+mod inactive_disks;
 mod inventory;
 mod jobs;
 mod leftovers;
@@ -239,6 +240,7 @@ impl Hypervisor for Libvirt {
     }
 
     async fn disk_grown(&self, uid: Uid, disk: &DiskSource, size_bytes: u64) -> Result<(), HypervisorError> {
+        const REQUEST: &str = "grow the disk";
         let disk = disk.clone();
         let grow = move |domain: &Domain| {
             let found =
@@ -246,12 +248,13 @@ impl Hypervisor for Libvirt {
             let Some(disk) = found.map(|live| live.target) else { return Ok(()) };
             // QEMU would also cut off a disk that is larger, with its data.
             if domain.get_block_info(&disk, 0)?.capacity < size_bytes {
+                inactive_disks::refuse(domain, REQUEST)?;
                 view::close(domain, None)?;
                 domain.block_resize(&disk, size_bytes, sys::VIR_DOMAIN_BLOCK_RESIZE_BYTES)?;
             }
             Ok(())
         };
-        self.change_disks("grow the disk", uid, grow).await
+        self.change_disks(REQUEST, uid, grow).await
     }
 
     async fn disks(&self, uid: Uid) -> Result<Vec<LiveDisk>, HypervisorError> {

@@ -34,6 +34,10 @@ pub(super) fn call(domain: &Domain, command: &str, arguments: Value) -> Result<V
     })
 }
 
+pub(super) fn major_version(domain: &Domain) -> Result<u64, CallError> {
+    Ok(call(domain, "query-version", json!({}))?["qemu"]["major"].as_u64().unwrap_or(0))
+}
+
 fn block(node: &Value, device: &str) -> Option<Block> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     // Names become parts of paths.

@@ -70,10 +70,6 @@ fn export(view: &Name, volume: Uid) -> String {
     format!("{view}/{volume}")
 }
 
-fn major_version(domain: &Domain) -> Result<u64, CallError> {
-    Ok(qmp::call(domain, "query-version", json!({}))?["qemu"]["major"].as_u64().unwrap_or(0))
-}
-
 fn marked(domain: &Domain) -> Option<Name> {
     let mark = domain.get_metadata(ELEMENT, Some(MARK), LIVE).ok()?;
     mark.split_once("name=\"")?.1.split_once('"')?.0.parse().ok()
@@ -113,7 +109,7 @@ pub(super) fn prepare(domain: &Domain, order: &ViewOrder) -> Result<bool, CallEr
     let space = rustix::fs::statvfs(&directory).map_err(refused)?;
     let limit =
         (space.f_bavail * space.f_frsize / SCRATCH_DIVISOR / disks.len().max(1) as u64) & !(GRANULARITY - 1);
-    if has_io_thread && major_version(domain)? < QEMU_FOR_IO_THREADS || limit < SCRATCH_BYTES_MIN {
+    if has_io_thread && qmp::major_version(domain)? < QEMU_FOR_IO_THREADS || limit < SCRATCH_BYTES_MIN {
         return Ok(false);
     }
     let mark = format!("<view name=\"{}\"/>", order.name);
@@ -233,7 +229,7 @@ pub(super) fn disk(
     };
     let base =
         |name: &String| Some((name.strip_prefix(FROZEN)?.to_owned(), format!("qemu:dirty-bitmap:{name}")));
-    let read_boundary = (major_version(domain)? < QEMU_FOR_LONG_READS).then_some(CLUSTER_BYTES);
+    let read_boundary = (qmp::major_version(domain)? < QEMU_FOR_LONG_READS).then_some(CLUSTER_BYTES);
     Ok(viewed_node(domain, path)?.map(|disk| ViewedDisk {
         socket: directory.join(SOCKET),
         export: export(view, volume),
