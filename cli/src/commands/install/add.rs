@@ -10,6 +10,7 @@ use super::disks::{self, Consent};
 use super::findings::Findings;
 use super::host::{Address, Host, Survey};
 use super::kept::Answers;
+use super::lan;
 use super::packages::{self, Source};
 use super::plan;
 use super::ports::Joining;
@@ -107,6 +108,12 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
     }
     if let Some(lan) = site.lan_to_bridge(true) {
         let _ = writeln!(text, "Like the others, it gets a bridge for the VMs in {}.", lan.subnet);
+    }
+    if site.lacks_upstream_layout() && !host.survey.device_kinds.values().any(|kind| kind == lan::BRIDGE) {
+        let _ = writeln!(
+            text,
+            "warning: {name} lacks the others' bridge for the network upstream, and takes no VMs of it before `pvc node network apply`"
+        );
     }
     let members = status.members.iter().filter_map(|member| member.address.parse::<SocketAddr>().ok());
     let is_used = |own: &Address| match add.address {

@@ -1,6 +1,6 @@
 //! VMs in the hosts' LAN: each host gets a layout that moves its address there to a bridge.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use ipnet::IpNet;
 use pvc_model::network::HostNetwork;
@@ -8,12 +8,11 @@ use pvc_proto::v1::{Layout, Node, NodeStatus};
 use serde_json::json;
 
 use super::host::{Address, Host, Survey};
-use super::questions::has_default_route;
 use super::remote_cli::Pvc;
 use super::ssh::Input;
 use crate::failure::Failure;
 
-const BRIDGE: &str = "bridge";
+pub const BRIDGE: &str = "bridge";
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Lan {
@@ -22,35 +21,33 @@ pub struct Lan {
     pub subnet: IpNet,
 }
 
+/// Whether all these nodes say that they have this network's bridge. Earlier releases report no missing ones.
+pub fn report_bridge(nodes: &[Node], network: HostNetwork) -> bool {
+    let has_it =
+        |missing: &[String]| !missing.is_empty() && !missing.iter().any(|name| name == network.as_str());
+    nodes.iter().all(|node| node.status.as_ref().is_some_and(|status| has_it(&status.missing_bridges)))
+}
+
 impl Lan {
     /// The LAN in which all these nodes have a bridge. They have no layouts if their hosts had it before they joined.
     pub fn of_nodes(nodes: &[Node], host: &Survey) -> Option<Lan> {
-        let states: Vec<&NodeStatus> = nodes.iter().filter_map(|node| node.status.as_ref()).collect();
         let layouts: Vec<&Layout> =
             nodes.iter().filter_map(|node| node.spec.as_ref()?.layout.as_ref()).collect();
-        // Earlier releases report no missing bridges.
-        let have_reported = states.iter().all(|status| !status.missing_bridges.is_empty());
-        let lan = match layouts.is_empty() {
-            true => Lan::shared_by(&states, host).filter(|_| have_reported)?,
-            false => layouts.into_iter().find_map(Lan::of_layout)?,
-        };
-        states.iter().all(|status| !status.missing_bridges.contains(&lan.network)).then_some(lan)
+        if layouts.is_empty() {
+            let lan = Lan::of_cluster_network(nodes.first()?.status.as_ref()?, host)?;
+            return report_bridge(nodes, HostNetwork::Cluster).then_some(lan);
+        }
+        let lan = layouts.into_iter().find_map(Lan::of_layout)?;
+        let mut states = nodes.iter().filter_map(|node| node.status.as_ref());
+        states.all(|status| !status.missing_bridges.contains(&lan.network)).then_some(lan)
     }
 
-    /// The one that `pvc cluster create` would choose for these nodes and the host.
-    fn shared_by(nodes: &[&NodeStatus], host: &Survey) -> Option<Lan> {
-        let has_address = |node: &NodeStatus, subnet: IpNet| {
-            node.addresses
-                .iter()
-                .any(|address| address.parse::<IpAddr>().is_ok_and(|address| subnet.contains(&address)))
-        };
-        let own = host.addresses.iter().map(Address::subnet).filter(|subnet| subnet.addr().is_ipv4());
-        let common = own.filter(|subnet| nodes.iter().all(|node| has_address(node, *subnet)));
-        let subnet = common.min_by_key(|subnet| !has_default_route(host, *subnet))?;
-        let member: SocketAddr = nodes.first()?.address.parse().ok()?;
-        let network =
-            if subnet.contains(&member.ip()) { HostNetwork::Cluster } else { HostNetwork::Upstream };
-        Some(Lan { network: network.as_str().to_owned(), subnet })
+    /// Only this one is certain. A bridge of `upstream` may be in any of the host's other subnets.
+    fn of_cluster_network(node: &NodeStatus, host: &Survey) -> Option<Lan> {
+        let member: SocketAddr = node.address.parse().ok()?;
+        let subnet =
+            host.addresses.iter().map(Address::subnet).find(|subnet| subnet.contains(&member.ip()))?;
+        Some(Lan { network: HostNetwork::Cluster.as_str().to_owned(), subnet })
     }
 
     /// None: the installer makes no such layout.
@@ -110,7 +107,6 @@ mod tests {
         let lan = |cluster_address: &str, missing: &[&str]| {
             let status = NodeStatus {
                 address: format!("{cluster_address}:7741"),
-                addresses: vec!["10.0.0.1".to_owned(), cluster_address.to_owned()],
                 missing_bridges: missing.iter().map(|network| (*network).to_owned()).collect(),
                 ..NodeStatus::default()
             };
@@ -118,7 +114,7 @@ mod tests {
             Some(format!("{} {}", lan.network, lan.subnet))
         };
         assert_eq!(lan("10.0.0.1", &["upstream"]).as_deref(), Some("cluster 10.0.0.0/24"));
-        assert_eq!(lan("10.9.0.1", &["cluster"]).as_deref(), Some("upstream 10.0.0.0/24"));
+        assert_eq!(lan("10.9.0.1", &["cluster"]), None, "its subnet is not known");
         assert_eq!(lan("10.0.0.1", &["cluster", "upstream"]), None);
         assert_eq!(lan("10.0.0.1", &[]), None, "an earlier release");
     }

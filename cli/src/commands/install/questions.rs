@@ -110,7 +110,7 @@ pub fn common_subnets(surveys: &[&Survey]) -> Vec<IpNet> {
     subnets
 }
 
-pub fn has_default_route(survey: &Survey, subnet: IpNet) -> bool {
+fn has_default_route(survey: &Survey, subnet: IpNet) -> bool {
     survey.address_in(subnet).is_some_and(|address| address.default_route)
 }
 

@@ -1,11 +1,12 @@
 //! The choices of `pvc cluster create` that a further host follows, as the cluster has stored them.
 
 use pvc_model::ceph_upgrade::release_of;
+use pvc_model::network::HostNetwork;
 use pvc_proto::v1::{ClusterStatus, Layout, ListNodesRequest, Node, NodeRole, NodeSpec};
 
 use super::host::{Host, Survey};
 use super::kept::Answers;
-use super::lan::Lan;
+use super::lan::{Lan, report_bridge};
 use super::packages::{self, Source};
 use super::progress;
 use super::ssh::Input;
@@ -52,6 +53,7 @@ pub struct Site {
     pub has_storage_network: bool,
     web_on_coordinators: bool,
     has_api_vms: bool,
+    has_cluster_layout: bool,
     other_coordinators: usize,
 }
 
@@ -77,6 +79,7 @@ impl Site {
             own: own.first().and_then(|node| node.spec.clone()),
             own_system: own.first().and_then(system_of).unwrap_or_default(),
             web_on_coordinators: settings.web_on_coordinators,
+            has_cluster_layout: settings.layout.is_some(),
             has_api_vms: api::is_deployed(cx).await?,
             other_coordinators: others.iter().filter(|node| is_coordinator(node)).count(),
             has_storage_network: !settings.storage_network.is_empty(),
@@ -125,6 +128,15 @@ impl Site {
         let is_needed =
             self.own_layout().is_none_or(|layout| has_layout_failed && Lan::of_layout(layout).is_some());
         self.lan.as_ref().filter(|_| is_needed)
+    }
+
+    /// Whether the others have had a bridge for `upstream` before they joined, so that the cluster can't make it.
+    pub fn lacks_upstream_layout(&self) -> bool {
+        let has_layout = |node: &Node| node.spec.as_ref().is_some_and(|spec| spec.layout.is_some());
+        !self.has_cluster_layout
+            && self.own_layout().is_none()
+            && !self.others.iter().any(has_layout)
+            && report_bridge(&self.others, HostNetwork::Upstream)
     }
 
     /// Of the node's layout. A new system has the default.
