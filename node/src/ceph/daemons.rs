@@ -236,12 +236,7 @@ impl CephDaemons {
             access.admin.as_ref().filter(|admin| admin.begun && rekey::is_due(&data, admin))
         {
             // It may be from before a rebuild. With the key, it would replace the stores of the new monitors.
-            let is_dropped = !self.has_had_monitor_key
-                && access
-                    .client()
-                    .monitors()
-                    .await
-                    .is_ok_and(|listed| !listed.contains(&monitor.me.to_string()));
+            let is_dropped = !self.has_had_monitor_key && is_dropped(monitor.me, access).await;
             let manager = format!("mgr.{}", monitor.me);
             self.stop(&manager).await?;
             self.stop(&name).await?;
@@ -373,4 +368,16 @@ impl CephDaemons {
         self.services.remove(name);
         Ok(())
     }
+}
+
+/// Whether Ceph has a quorum that does not list this node's monitor. One request can fail in an election.
+async fn is_dropped(node: &Name, access: &CephAccess) -> bool {
+    let deadline = Instant::now() + QUORUM_TIMEOUT;
+    while Instant::now() < deadline {
+        if let Ok(listed) = access.client().monitors().await {
+            return !listed.contains(&node.to_string());
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    false
 }

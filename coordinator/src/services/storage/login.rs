@@ -8,7 +8,7 @@ use std::time::Duration;
 use pvc_identity::Secret;
 use pvc_model::ceph::Ceph as StoredCeph;
 use pvc_model::node::NodeRole;
-use pvc_model::{Command, Rejection, Uid, World};
+use pvc_model::{Command, Rejection, Uid, World, feature};
 use pvc_proto::v1;
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
@@ -152,7 +152,7 @@ async fn store_new_keys(
 /// Shuts out the monitors from before a rebuild. They have higher map numbers, so the new ones would copy their outdated stores.
 pub(super) async fn replace_monitor_key(storage: &Storage, caller: &Caller) -> Result<(), Status> {
     let world = storage.0.core.world();
-    let Some(old) = world.ceph() else { return Ok(()) };
+    let Some(old) = world.ceph().filter(|_| world.level() >= feature::CEPH_ADDRESSES) else { return Ok(()) };
     let keys = CephKeys { monitor: storage.new_keys().monitor, ..open_keys(storage, old)? };
     let command = Command::SetCephLogin {
         old_keys: old.keys.clone(),
