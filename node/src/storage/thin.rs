@@ -182,17 +182,7 @@ impl ThinStorage {
         }
         self.require(volume, snapshot).await?;
         let origin = self.path(&name_of(volume, snapshot));
-        self.run(&[
-            "lvcreate",
-            "--snapshot",
-            "--setactivationskip=n",
-            SKIP_AT_BOOT,
-            IGNORE_SKIP,
-            "--name",
-            name,
-            &origin,
-        ])
-        .await
+        self.run(&["lvcreate", "--snapshot", SKIP_AT_BOOT, IGNORE_SKIP, "--name", name, &origin]).await
     }
 
     async fn remove(&self, is_meant: impl Fn(&str) -> bool) -> Result<(), StorageError> {
