@@ -165,19 +165,21 @@ def test_an_export_does_not_join_another_network_with_its_number(hosts: Cluster)
     def link_is_down(network: str) -> bool:
         pvc("vm remove db")
         pvc("network remove 100")
-        pvc(f"network add 100 {network}")
+        pvc(f"network add 100 --domain lan.test {network}")
         said = subprocess.run(["pvc", "vm", "import", "exported-db"], capture_output=True, text=True, check=True, timeout=TIMEOUT)
         is_down = bool(pvc("vm info db")["spec"]["nics"][0].get("linkDown"))
         assert is_down == ("its link is down" in said.stdout + said.stderr)
         return is_down
 
     backend = "--description backend --subnet 10.7.0.0/24"
-    pvc(f"network add 100 {backend}")
+    pvc(f"network add 100 --domain lan.test {backend}")
     pvc("vm create db --vcpus 1 --memory 32M --disk db:4M --nic network=backend")
     pvc("vm export db exported-db")
     assert not link_is_down(backend)
     assert link_is_down("--description dmz --subnet 10.7.0.0/24")
     assert link_is_down("--description backend --subnet 10.8.0.0/24")
+    pvc("vm remove db")
+    pvc("network remove 100")
 
 
 def test_a_continued_import_compares_what_has_arrived(hosts: Cluster) -> None:

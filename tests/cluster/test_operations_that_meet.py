@@ -1,6 +1,7 @@
 """Operations that meet, where real QEMU or a real file system decides. `model::command::tests::crossings` has the rules."""
 
 import ipaddress
+import json
 import os
 import shutil
 import signal
@@ -278,6 +279,26 @@ def test_a_nic_that_cannot_leave_its_network_loses_its_link(start_cluster):
     wait_for("a link that is up", lambda: link() == "up", within=20)
     pvc(f"vm network remove db {mac}")
     wait_for("a link that is down again", lambda: link() == "down", within=20)
+
+
+def test_a_nic_that_moves_gets_the_mtu_of_its_new_bridge(start_cluster, guest):
+    hosts = start_with_agent(start_cluster, guest, SIZE_PRINTER)
+    mac = "52:54:00:00:00:01"
+
+    def port():
+        (link,) = json.loads(hosts.local("exec hv1 -- ip -j link show nic525400000001"))
+        return link["master"], link["mtu"]
+
+    for line in ("add br0 type bridge", "add uplink master br0 type veth peer name switch", "set br0 up"):
+        hosts.local(f"exec hv1 -- ip link {line}")
+    pvc("network add 1 -d lan --domain lan.test --subnet 10.1.0.0/24 --mtu 1400")
+    pvc(f"vm network add db 1 --mac {mac}")
+    wait_for("the NIC", lambda: port() == ("vmbr1", 1400), within=60)
+    pvc(f"vm network modify db {mac} --bridge br0")
+    wait_for("the NIC on br0", lambda: port() == ("br0", 1500), within=60)
+    assert " mtu 1500 " in hosts.local("exec hv1 -- ip link show br0")
+    pvc(f"vm network modify db {mac} --network 1")
+    wait_for("the NIC in its first network", lambda: port() == ("vmbr1", 1400), within=60)
 
 
 def test_a_guest_follows_the_only_monitor_into_a_storage_network(start_cluster):

@@ -180,6 +180,10 @@ impl Hypervisor for Watched {
         self.inner.has_bridge(bridge)
     }
 
+    fn has_other_mtu(&self, port: &NicPort) -> bool {
+        self.inner.has_other_mtu(port)
+    }
+
     async fn nics(&self, uid: Uid) -> Result<Vec<LiveNic>, HypervisorError> {
         self.pause.hold(self.inner.nics(uid)).await
     }

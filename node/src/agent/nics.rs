@@ -17,6 +17,8 @@ const ASK_AGAIN: Duration = Duration::from_secs(60);
 /// After a failure the NICs are tried again after this time, which doubles with each further failure.
 const TRY_AGAIN_FIRST: Duration = Duration::from_secs(2);
 const TRY_AGAIN_MAX: Duration = Duration::from_secs(60);
+/// NetworkManager ignores a loss of the carrier for 6 s, and systemd-networkd for up to 5 s.
+const LINK_PAUSE: Duration = Duration::from_secs(7);
 /// If a client network's bridge is missing for longer than this, something is wrong: creating it takes less time.
 pub(super) const BRIDGE_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -88,6 +90,8 @@ impl NicMemory {
 pub(super) enum Step {
     Detach(Mac),
     Update(NicPort),
+    /// An update with a pause of the link, so that the guest asks for a new address.
+    Move(NicPort),
     Attach(GuestNic),
 }
 
@@ -95,14 +99,20 @@ impl Step {
     fn mac(&self) -> Mac {
         match self {
             Step::Detach(mac) => *mac,
-            Step::Update(port) => port.mac,
+            Step::Update(port) | Step::Move(port) => port.mac,
             Step::Attach(nic) => nic.port.mac,
         }
     }
 }
 
 /// The steps from the present NICs to the wanted ones. NICs are removed first, because that may make room for new ones.
-pub(super) fn steps(wanted: &[GuestNic], has: &[LiveNic]) -> Vec<Step> {
+///
+/// A NIC is replaced if it moves to a bridge with another MTU. It would lower that of the bridge, or its large packets would vanish.
+pub(super) fn steps(
+    wanted: &[GuestNic],
+    has: &[LiveNic],
+    has_other_mtu: impl Fn(&NicPort) -> bool,
+) -> Vec<Step> {
     let is_wanted = |there: &LiveNic| wanted.iter().any(|nic| nic.port.mac == there.port.mac);
     let gone = has.iter().filter(|there| there.ours && !is_wanted(there));
     let mut steps: Vec<Step> = gone.map(|there| Step::Detach(there.port.mac)).collect();
@@ -110,6 +120,13 @@ pub(super) fn steps(wanted: &[GuestNic], has: &[LiveNic]) -> Vec<Step> {
     for nic in wanted {
         match has.iter().find(|there| there.port.mac == nic.port.mac) {
             Some(there) if there.port == nic.port => {}
+            Some(there) if there.port.bridge != nic.port.bridge && has_other_mtu(&nic.port) => {
+                steps.push(Step::Detach(nic.port.mac));
+                coming.push(Step::Attach(nic.clone()));
+            }
+            Some(there) if there.port.bridge != nic.port.bridge && nic.port.link_up => {
+                steps.push(Step::Move(nic.port.clone()))
+            }
             Some(_) => steps.push(Step::Update(nic.port.clone())),
             None => coming.push(Step::Attach(nic.clone())),
         }
@@ -126,7 +143,8 @@ pub(super) async fn put_right(hypervisor: Arc<dyn Hypervisor>, uid: Uid, wanted:
         Err(error) => return format!("its NICs could not be listed: {error}"),
     };
     let mut problems = Vec::new();
-    let steps = steps(wanted, &has);
+    let has_other_mtu = |port: &NicPort| hypervisor.has_other_mtu(port);
+    let steps = steps(wanted, &has, has_other_mtu);
     for step in &steps {
         let present = has.iter().map(|there| &there.port).find(|port| port.mac == step.mac());
         let mut errors = Vec::new();
@@ -135,7 +153,7 @@ pub(super) async fn put_right(hypervisor: Arc<dyn Hypervisor>, uid: Uid, wanted:
         }
         if let Err(error) = carry_out(hypervisor.as_ref(), uid, step).await {
             errors.push(error);
-            if let (Step::Update(wanted), Some(present)) = (step, present)
+            if let (Step::Update(wanted) | Step::Move(wanted), Some(present)) = (step, present)
                 && wanted.bridge != present.bridge
             {
                 errors.extend(take_link_down(hypervisor.as_ref(), uid, present).await.err());
@@ -146,7 +164,7 @@ pub(super) async fn put_right(hypervisor: Arc<dyn Hypervisor>, uid: Uid, wanted:
     if problems.is_empty() && !steps.is_empty() {
         // Check the result: often a guest's operating system does not release a NIC when it is asked to.
         match hypervisor.nics(uid).await {
-            Ok(has) => problems.extend(self::steps(wanted, &has).iter().map(left_over)),
+            Ok(has) => problems.extend(self::steps(wanted, &has, has_other_mtu).iter().map(left_over)),
             Err(error) => problems.push(format!("its NICs could not be listed: {error}")),
         }
     }
@@ -165,7 +183,7 @@ async fn take_link_down(hypervisor: &dyn Hypervisor, uid: Uid, port: &NicPort) -
 async fn carry_out(hypervisor: &dyn Hypervisor, uid: Uid, step: &Step) -> Result<(), String> {
     let port = match step {
         Step::Detach(_) => None,
-        Step::Update(port) => Some(port),
+        Step::Update(port) | Step::Move(port) => Some(port),
         Step::Attach(nic) => Some(&nic.port),
     };
     if let Some(port) = port.filter(|port| !hypervisor.has_bridge(&port.bridge)) {
@@ -174,6 +192,7 @@ async fn carry_out(hypervisor: &dyn Hypervisor, uid: Uid, step: &Step) -> Result
     let done = match step {
         Step::Detach(mac) => hypervisor.detach_nic(uid, *mac).await,
         Step::Update(port) => hypervisor.update_nic(uid, port).await,
+        Step::Move(port) => move_port(hypervisor, uid, port).await,
         Step::Attach(nic) => hypervisor.attach_nic(uid, nic).await,
     };
     match done {
@@ -190,10 +209,16 @@ async fn carry_out(hypervisor: &dyn Hypervisor, uid: Uid, step: &Step) -> Result
     }
 }
 
+async fn move_port(hypervisor: &dyn Hypervisor, uid: Uid, port: &NicPort) -> Result<(), HypervisorError> {
+    hypervisor.update_nic(uid, &NicPort { link_up: false, ..port.clone() }).await?;
+    tokio::time::sleep(LINK_PAUSE).await;
+    hypervisor.update_nic(uid, port).await
+}
+
 fn left_over(step: &Step) -> String {
     match step {
         Step::Detach(mac) => format!("NIC {mac}: the guest's operating system has not released it yet"),
-        Step::Update(_) | Step::Attach(_) => {
+        Step::Update(_) | Step::Move(_) | Step::Attach(_) => {
             format!("NIC {}: the change has not taken effect yet", step.mac())
         }
     }

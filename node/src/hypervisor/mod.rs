@@ -494,6 +494,9 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// received. A device of the administrator that has the name of a client network's bridge does not count.
     fn has_bridge(&self, bridge: &str) -> bool;
 
+    /// Whether this NIC's device on the host has another MTU than the bridge of `port`. A running guest can't change it.
+    fn has_other_mtu(&self, port: &NicPort) -> bool;
+
     /// The NICs that a guest on this host has now.
     async fn nics(&self, uid: Uid) -> Result<Vec<LiveNic>, HypervisorError>;
 

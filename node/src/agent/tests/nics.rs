@@ -86,6 +86,23 @@ async fn a_running_guest_gets_changes_and_loses_its_nics() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_guest_notices_that_its_nic_has_moved() {
+    let lab = Lab::of(&["hv1"]).await;
+    lab.running("a", "hv1").await;
+    lab.add("a", nic(upstream(), 1));
+    lab.pass(1.5).await;
+    lab.change(
+        "a",
+        NicChange { attachment: Some(Attachment::Bridge("br1".into())), ..NicChange::of(mac(1)) },
+    );
+    for (seconds, link_up) in [(6.5, false), (2.5, true)] {
+        lab.pass(seconds).await;
+        let port = lab.nics("a", "hv1").await.remove(0);
+        assert_eq!((port.bridge.as_str(), port.link_up), ("br1", link_up));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_is_as_it_should_be_is_not_touched_or_told() {
     let lab = Lab::of(&["hv1"]).await;
     lab.create("a");
@@ -351,16 +368,16 @@ fn only_our_own_nics_are_taken_away() {
         LiveNic { port, ours }
     };
     let users_own = live(7, false);
-    assert_eq!(steps(&[], std::slice::from_ref(&users_own)), []);
-    assert_eq!(steps(std::slice::from_ref(&wanted), &[live(1, true), users_own.clone()]), []);
+    assert_eq!(steps(&[], std::slice::from_ref(&users_own), |_| true), []);
+    assert_eq!(steps(std::slice::from_ref(&wanted), &[live(1, true), users_own.clone()], |_| true), []);
     assert_eq!(
-        steps(std::slice::from_ref(&wanted), &[live(2, true), users_own]),
+        steps(std::slice::from_ref(&wanted), &[live(2, true), users_own], |_| true),
         [Step::Detach(mac(2)), Step::Attach(wanted.clone())]
     );
     let mut down = live(1, false);
     down.port.link_up = false;
     assert_eq!(
-        steps(std::slice::from_ref(&wanted), &[down]),
+        steps(std::slice::from_ref(&wanted), &[down], |_| true),
         [Step::Update(wanted.port)],
         "of an older pvcd's start"
     );

@@ -266,6 +266,10 @@ impl Hypervisor for FakeHypervisor {
         self.world.look(|s| s.has_bridge(&self.host, bridge))
     }
 
+    fn has_other_mtu(&self, _: &NicPort) -> bool {
+        false
+    }
+
     async fn nics(&self, uid: Uid) -> Result<Vec<LiveNic>, HypervisorError> {
         self.reach("describe the guest").await?;
         self.world.look(|s| s.live_nics(&self.host, uid))

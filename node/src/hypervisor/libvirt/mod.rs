@@ -390,6 +390,10 @@ impl Hypervisor for Libvirt {
         nics::has_bridge(bridge, self.config.bridges_of.as_ref())
     }
 
+    fn has_other_mtu(&self, port: &NicPort) -> bool {
+        nics::has_other_mtu(port)
+    }
+
     async fn nics(&self, uid: Uid) -> Result<Vec<LiveNic>, HypervisorError> {
         let document = self.xml(uid).await?;
         xml::nics(&document).map_err(|source| HypervisorError::Render { uid, source })

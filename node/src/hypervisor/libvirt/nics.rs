@@ -54,6 +54,10 @@ fn device_mtu(name: &str) -> Option<u32> {
     u32::try_from(mtu).ok()
 }
 
+pub(super) fn has_other_mtu(port: &NicPort) -> bool {
+    device_mtu(&port.device()).zip(device_mtu(&port.bridge)).is_some_and(|(own, of_bridge)| own != of_bridge)
+}
+
 fn device_mac(name: &str) -> Option<[u8; 6]> {
     let answer = query_device(name, libc::SIOCGIFHWADDR)?;
     // SAFETY: the union was created with this field.
