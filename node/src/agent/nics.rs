@@ -90,7 +90,7 @@ impl NicMemory {
 pub(super) enum Step {
     Detach(Mac),
     Update(NicPort),
-    /// An update with a pause of the link, so that the guest asks for a new address.
+    /// An update that leaves the link down for a while, so that the guest asks for a new address.
     Move(NicPort),
     Attach(GuestNic),
 }
@@ -143,6 +143,7 @@ pub(super) async fn put_right(hypervisor: Arc<dyn Hypervisor>, uid: Uid, wanted:
         Err(error) => return format!("its NICs could not be listed: {error}"),
     };
     let mut problems = Vec::new();
+    let mut moved = Vec::new();
     let has_other_mtu = |port: &NicPort| hypervisor.has_other_mtu(port);
     let steps = steps(wanted, &has, has_other_mtu);
     for step in &steps {
@@ -159,7 +160,17 @@ pub(super) async fn put_right(hypervisor: Arc<dyn Hypervisor>, uid: Uid, wanted:
                 errors.extend(take_link_down(hypervisor.as_ref(), uid, present).await.err());
             }
         }
+        if let (Step::Move(port), []) = (step, &errors[..]) {
+            moved.push(Step::Update(port.clone()));
+        }
         problems.extend(errors.iter().map(|error| format!("NIC {}: {error}", step.mac())));
+    }
+    if !moved.is_empty() {
+        tokio::time::sleep(LINK_PAUSE).await;
+    }
+    for step in &moved {
+        let error = carry_out(hypervisor.as_ref(), uid, step).await.err();
+        problems.extend(error.map(|error| format!("NIC {}: {error}", step.mac())));
     }
     if problems.is_empty() && !steps.is_empty() {
         // Check the result: often a guest's operating system does not release a NIC when it is asked to.
@@ -192,7 +203,7 @@ async fn carry_out(hypervisor: &dyn Hypervisor, uid: Uid, step: &Step) -> Result
     let done = match step {
         Step::Detach(mac) => hypervisor.detach_nic(uid, *mac).await,
         Step::Update(port) => hypervisor.update_nic(uid, port).await,
-        Step::Move(port) => move_port(hypervisor, uid, port).await,
+        Step::Move(port) => hypervisor.update_nic(uid, &NicPort { link_up: false, ..port.clone() }).await,
         Step::Attach(nic) => hypervisor.attach_nic(uid, nic).await,
     };
     match done {
@@ -207,12 +218,6 @@ async fn carry_out(hypervisor: &dyn Hypervisor, uid: Uid, step: &Step) -> Result
             Err(error.to_string())
         }
     }
-}
-
-async fn move_port(hypervisor: &dyn Hypervisor, uid: Uid, port: &NicPort) -> Result<(), HypervisorError> {
-    hypervisor.update_nic(uid, &NicPort { link_up: false, ..port.clone() }).await?;
-    tokio::time::sleep(LINK_PAUSE).await;
-    hypervisor.update_nic(uid, port).await
 }
 
 fn left_over(step: &Step) -> String {

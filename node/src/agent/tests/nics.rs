@@ -164,6 +164,8 @@ async fn a_nic_that_cannot_leave_its_network_loses_its_link() {
     lab.hosts.faults(&name("hv1"), |f| f.missing_bridges.clear());
     lab.add("a", nic(upstream(), 1));
     lab.pass(1.5).await;
+    assert_eq!(links().await, [true, false], "that of the moved one pauses");
+    lab.pass(7.0).await;
     assert_eq!(links().await, [true, true]);
 }
 
