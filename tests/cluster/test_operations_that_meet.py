@@ -5,6 +5,7 @@ import json
 import os
 import shutil
 import signal
+from pathlib import Path
 
 import pytest
 
@@ -247,6 +248,27 @@ def test_a_guest_that_sleeps_is_woken_for_its_migration(start_cluster, guest):
     wait_for("its sleep", lambda: state() == "pmsuspended", within=60)
     pvc("vm migrate db", within=120)
     assert state() == "running"
+
+
+def test_no_copy_decrypts_a_volume_that_qemu_encrypts(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    secret = "6b1c0e52-7d0a-4c53-9c1f-3f1f6d0a8e21"
+    (hosts.folder / "shared/secret.xml").write_text(f"<secret private='yes'><uuid>{secret}</uuid></secret>")
+    hosts.local(f"exec hv1 virsh secret-define {SHARED}/secret.xml")
+    hosts.local(f"exec hv1 -- virsh secret-set-value {secret} --base64 a2V5")
+    command("qemu-img", "create", "-f", "luks", "--object", "secret,id=key,data=key", "-o", "key-secret=key,iter-time=10", "db.luks", "4M")
+    volume("import db db.luks --raw")
+    encryption = f"<encryption format='luks'><secret type='passphrase' uuid='{secret}'/></encryption>"
+    disk = f"<disk type='volume'><source volume='db'/><target dev='vda'/>{encryption}</disk>"
+    Path("db.xml").write_text(f"<domain type='qemu'><memory>32768</memory><os><type>hvm</type></os><devices>{disk}</devices></domain>")
+    pvc("vm create db --xml db.xml --start")
+    pvc(f"backup repository add vault --directory {SHARED}/vault")
+    for line in ("backup create db", "vm snapshot add db live --memory"):
+        refused(line, "would decrypt")
+    pvc("vm stop db")
+    pvc("backup create db")
+    pvc("backup restore db --replace")
+    pvc("vm start db")
 
 
 def test_a_job_that_libvirt_has_restored_without_its_data_is_named_until_a_restart(start_cluster):

@@ -125,6 +125,13 @@ pub fn mirrored_targets(document: &str) -> Result<Vec<String>, RenderError> {
         .collect())
 }
 
+/// QEMU copies what the guest sees. An admin's XML can make that differ from the volume.
+fn refuse_encrypted(document: &str, source: &DiskSource) -> Result<(), RenderError> {
+    let Some((target, disk)) = find(document, source)? else { return Ok(()) };
+    let encryption = disk.find("encryption").or_else(|| disk.find("source")?.find("encryption"));
+    encryption.map_or(Ok(()), |_| Err(RenderError::Encrypted { target }))
+}
+
 /// What a disk is mirrored to. libvirt gives it the disk's cache mode.
 pub fn mirror_target(source: &DiskSource) -> Result<String, RenderError> {
     let mut disk = Element::new("disk");
@@ -174,6 +181,7 @@ pub fn backup(document: &str, copies: &[DiskCopy]) -> Result<String, RenderError
     if let Some(file) = copies.iter().filter(is_absent).find_map(|copy| copy.disk.file()) {
         return Err(RenderError::NotPlugged { file: file.display().to_string() });
     }
+    copies.iter().try_for_each(|copy| refuse_encrypted(document, &copy.disk))?;
     let mut list = Element::new("disks");
     for disk in present {
         let copy = copies.iter().find(|copy| disk.source.as_ref() == Some(&copy.disk));
@@ -236,5 +244,11 @@ mod tests {
         backup(document, &[copy("/pool/a")]).unwrap();
         let refused = backup(document, &[copy("/pool/a"), copy("/pool/b")]);
         assert!(matches!(refused, Err(RenderError::NotPlugged { file }) if file == "/pool/b"));
+        for encrypted in
+            ["'/pool/a'><encryption format='luks'/></source>", "'/pool/a'/><encryption format='luks'/>"]
+        {
+            let refused = backup(&document.replace("'/pool/a'/>", encrypted), &[copy("/pool/a")]);
+            assert!(matches!(refused, Err(RenderError::Encrypted { .. })));
+        }
     }
 }

@@ -62,6 +62,8 @@ pub enum RenderError {
         "the guest does not have the disk {file}; if its hot-plug has failed, remove the disk or restart the VM"
     )]
     NotPlugged { file: String },
+    #[error("QEMU would decrypt the disk {target} as it copies it; shut the VM down first")]
+    Encrypted { target: String },
     #[error("one of its settings has a NUL character")]
     Nul,
     #[error("could not write the document: {0}")]
