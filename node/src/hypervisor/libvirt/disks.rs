@@ -16,6 +16,10 @@ pub(super) fn list(domain: &Domain, uid: Uid) -> Result<Vec<LiveDisk>, CallError
     described(uid, xml::disks(&domain.get_xml_desc(0)?))
 }
 
+pub(super) fn is_encrypted(domain: &Domain, uid: Uid, source: &DiskSource) -> Result<bool, CallError> {
+    Ok(described(uid, xml::encrypted_target(&domain.get_xml_desc(0)?, source))?.is_some())
+}
+
 pub(super) fn attach(domain: &Domain, uid: Uid, disk: &ResolvedDisk) -> Result<(), CallError> {
     for device in described(uid, xml::new_disk(&domain.get_xml_desc(0)?, disk))? {
         domain.attach_device_flags(&device, LIVE)?;

@@ -243,6 +243,10 @@ impl Hypervisor for Libvirt {
         const REQUEST: &str = "grow the disk";
         let disk = disk.clone();
         let grow = move |domain: &Domain| {
+            // QEMU would add the size of the encryption's header to the volume.
+            if disks::is_encrypted(domain, uid, &disk)? {
+                return Ok(());
+            }
             let found =
                 disks::list(domain, uid)?.into_iter().find(|live| live.source.as_ref() == Some(&disk));
             let Some(disk) = found.map(|live| live.target) else { return Ok(()) };

@@ -125,11 +125,11 @@ pub fn mirrored_targets(document: &str) -> Result<Vec<String>, RenderError> {
         .collect())
 }
 
-/// QEMU copies what the guest sees. An admin's XML can make that differ from the volume.
-fn refuse_encrypted(document: &str, source: &DiskSource) -> Result<(), RenderError> {
-    let Some((target, disk)) = find(document, source)? else { return Ok(()) };
+/// The disk's name in the guest, if an admin's XML makes QEMU decrypt it. The guest then sees other and fewer bytes than the volume has.
+pub fn encrypted_target(document: &str, source: &DiskSource) -> Result<Option<String>, RenderError> {
+    let Some((target, disk)) = find(document, source)? else { return Ok(None) };
     let encryption = disk.find("encryption").or_else(|| disk.find("source")?.find("encryption"));
-    encryption.map_or(Ok(()), |_| Err(RenderError::Encrypted { target }))
+    Ok(encryption.map(|_| target))
 }
 
 /// What a disk is mirrored to. libvirt gives it the disk's cache mode.
@@ -181,7 +181,11 @@ pub fn backup(document: &str, copies: &[DiskCopy]) -> Result<String, RenderError
     if let Some(file) = copies.iter().filter(is_absent).find_map(|copy| copy.disk.file()) {
         return Err(RenderError::NotPlugged { file: file.display().to_string() });
     }
-    copies.iter().try_for_each(|copy| refuse_encrypted(document, &copy.disk))?;
+    for copy in copies {
+        if let Some(target) = encrypted_target(document, &copy.disk)? {
+            return Err(RenderError::Encrypted { target });
+        }
+    }
     let mut list = Element::new("disks");
     for disk in present {
         let copy = copies.iter().find(|copy| disk.source.as_ref() == Some(&copy.disk));

@@ -24,8 +24,8 @@ use pvc_proto::domain_xml::tree;
 use super::{GuestSpec, Stamp, VirtType};
 
 pub use disk::{
-    MirrorJob, backup, disk_as_it_is, disk_limits, disks, drive_with_cd, mirror_job, mirror_target,
-    mirrored_targets, new_disk, with_ceph, with_copies,
+    MirrorJob, backup, disk_as_it_is, disk_limits, disks, drive_with_cd, encrypted_target, mirror_job,
+    mirror_target, mirrored_targets, new_disk, with_ceph, with_copies,
 };
 pub use emulation::{with_padded_ram, without_padded_ram};
 pub use firmware::has_unshared_variables;
