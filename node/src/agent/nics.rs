@@ -124,9 +124,7 @@ pub(super) fn steps(
                 steps.push(Step::Detach(nic.port.mac));
                 coming.push(Step::Attach(nic.clone()));
             }
-            Some(there) if there.port.bridge != nic.port.bridge && nic.port.link_up => {
-                steps.push(Step::Move(nic.port.clone()))
-            }
+            Some(there) if there.port.bridge != nic.port.bridge => steps.push(Step::Move(nic.port.clone())),
             Some(_) => steps.push(Step::Update(nic.port.clone())),
             None => coming.push(Step::Attach(nic.clone())),
         }
@@ -154,13 +152,13 @@ pub(super) async fn put_right(hypervisor: Arc<dyn Hypervisor>, uid: Uid, wanted:
         }
         if let Err(error) = carry_out(hypervisor.as_ref(), uid, step).await {
             errors.push(error);
-            if let (Step::Update(wanted) | Step::Move(wanted), Some(present)) = (step, present)
-                && wanted.bridge != present.bridge
-            {
+            if let (Step::Move(_), Some(present)) = (step, present) {
                 errors.extend(take_link_down(hypervisor.as_ref(), uid, present).await.err());
             }
         }
-        if let (Step::Move(port), []) = (step, &errors[..]) {
+        if let (Step::Move(port), []) = (step, &errors[..])
+            && port.link_up
+        {
             moved.push(Step::Update(port.clone()));
         }
         problems.extend(errors.iter().map(|error| format!("NIC {}: {error}", step.mac())));
@@ -199,6 +197,10 @@ async fn carry_out(hypervisor: &dyn Hypervisor, uid: Uid, step: &Step) -> Result
     };
     if let Some(port) = port.filter(|port| !hypervisor.has_bridge(&port.bridge)) {
         return Err(format!("the bridge {} is missing on this node", port.bridge));
+    }
+    // The bridge may have been missing when the step was chosen.
+    if matches!(step, Step::Move(port) if hypervisor.has_other_mtu(port)) {
+        return Err("its new bridge has another MTU".to_owned());
     }
     let done = match step {
         Step::Detach(mac) => hypervisor.detach_nic(uid, *mac).await,
