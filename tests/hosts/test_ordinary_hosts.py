@@ -153,8 +153,14 @@ def a_server_with_another_nic_replaces_a_dead_one(site: OrdinarySite) -> None:
     dead.nic = "enp65s0f1"
     site.reinstall(dead)
     the_vm_answers(site)
+    hv2_is_replaced(site)
+
+
+def hv2_is_replaced(site: OrdinarySite) -> None:
+    dead = site.ordinary_servers()[1]
     add = f"pvc node add hv2 --yes --replace --packages {SHARED}/newer --virt-type qemu {LOGIN} --disks {dead.disk}"
     print(site.workstation.shell(add, within=SLOW))
+    assert "hv2" in pvc("storage status", on=site.workstation)["ceph"]["monitors"]
     the_host_serves(site, dead)
     wait_for("its OSD", lambda: sum(osd["up"] for osd in pvc("storage status", on=site.workstation)["osds"]) == 3, within=60)
 
@@ -177,6 +183,15 @@ def it_is_destroyed(site: OrdinarySite) -> None:
     assert "site" not in site.workstation.shell("pvc connection list")
 
 
+def a_second_cluster_finds_the_bridges_and_replaces_a_host(site: OrdinarySite) -> None:
+    print(site.workstation.shell(f"{CREATE} --yes {LOGIN} --disks {all_disks(site)} --vm-network lan", within=SLOW))
+    assert len(pvc("storage status", on=site.workstation)["osds"]) == 3
+    dead = site.ordinary_servers()[1]
+    dead.pull_the_plug()
+    site.reinstall(dead)
+    hv2_is_replaced(site)
+
+
 def test_a_cluster_from_its_creation_to_its_end(lab: Lab, guest: pathlib.Path) -> None:
     site = OrdinarySite(lab, ["trixie", "trixie", "bookworm"])
     with site.services():
@@ -190,8 +205,7 @@ def test_a_cluster_from_its_creation_to_its_end(lab: Lab, guest: pathlib.Path) -
         it_is_upgraded_from_a_directory(site)
         a_server_with_another_nic_replaces_a_dead_one(site)
         it_is_destroyed(site)
-        print(site.workstation.shell(f"{CREATE} --yes {LOGIN} --disks {all_disks(site)}", within=SLOW))
-        assert len(pvc("storage status", on=site.workstation)["osds"]) == 3
+        a_second_cluster_finds_the_bridges_and_replaces_a_host(site)
 
 
 def test_a_layout_on_a_host_with_dhcp(lab: Lab) -> None:
