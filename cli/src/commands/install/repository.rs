@@ -84,7 +84,9 @@ async fn offer(ssh: &Ssh, directory: &Path) -> Result<(), Failure> {
     let format = "--showformat=${source:Package} ${db:Status-Status} ${Package}\n";
     let states = ssh.run(&["dpkg-query", "--show", format], Input::None).await?;
     let mut files = Vec::new();
-    for package in states.lines().filter_map(|line| line.strip_prefix("pvc installed ")) {
+    let own = states.lines().filter_map(|line| line.strip_prefix("pvc ")?.split_once(' '));
+    // Also one whose installation was interrupted.
+    for (_, package) in own.filter(|(state, _)| !matches!(*state, "not-installed" | "config-files")) {
         files.push((package, packages::file_for(ssh, directory, package).await?));
     }
     // An interrupted copy must leave no source that apt can't read.
