@@ -15,7 +15,7 @@ pub enum WorkshopError {
     #[error("another `pvc-bootstrap image` is working in {0}, or pvcd copies an image there")]
     Busy(PathBuf),
     #[error(
-        "{free} MiB are free for {out}, and an image needs {needed} MiB: free some space, or use --out with a folder on another disk"
+        "{free} MiB are free for {out}, and an image needs {needed} MiB: free some space, or give `pvc-bootstrap image` another disk with --out"
     )]
     Full { out: PathBuf, free: u64, needed: u64 },
     #[error(transparent)]

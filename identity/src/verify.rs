@@ -70,7 +70,7 @@ pub enum VerifyError {
     OtherCluster { expected: String, found: String },
     #[error("it is {found}, not {expected}")]
     WrongPeer { expected: ExpectedPeer, found: Identity },
-    #[error("its CA is not the one that the join token names (fingerprint {0})")]
+    #[error("its CA is not the one of the join token or the connection (fingerprint {0})")]
     PinMismatch(CaPin),
     #[error("it showed no certificate, and one is required here")]
     NoCertificate,

@@ -37,7 +37,7 @@ pub fn systemd() -> Check {
 pub fn name(node: &str) -> Check {
     let wrong = |why: String| {
         Check::new("name", Level::Error, why)
-            .help("`hostnamectl hostname hv1`, or choose one with --node hv1")
+            .help("`hostnamectl hostname hv1`, or give `pvc-bootstrap` one with --node hv1")
     };
     match node.parse::<Name>() {
         Err(error) => wrong(format!("{node:?} can't be the name of a node: {error}")),
