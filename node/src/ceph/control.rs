@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -13,9 +14,18 @@ use pvc_identity::{Secret, Vault};
 
 use super::rados::{Rados, RadosError};
 
+/// A connection whose ticket the monitors refuse only times out, for ever. So one without an answer for this long is replaced.
+const RENEW_AFTER: Duration = Duration::from_secs(30);
+
 pub struct CephCluster {
     vault: Vault,
-    connected: Mutex<Option<(CephLogin, Arc<Rados>)>>,
+    connected: Mutex<Option<Connection>>,
+}
+
+struct Connection {
+    login: CephLogin,
+    rados: Arc<Rados>,
+    renew_at: Instant,
 }
 
 impl fmt::Debug for CephCluster {
@@ -45,14 +55,25 @@ impl CephCluster {
     }
 
     async fn connection(&self, login: &CephLogin) -> Result<Arc<Rados>, CephError> {
-        if let Some((known, rados)) = &*self.connected.lock()
-            && known == login
-        {
-            return Ok(rados.clone());
+        let mut silent = None;
+        if let Some(kept) = self.connected.lock().as_mut().filter(|kept| kept.login == *login) {
+            if Instant::now() < kept.renew_at {
+                return Ok(kept.rados.clone());
+            }
+            kept.renew_at = Instant::now() + RENEW_AFTER;
+            silent = Some(kept.rados.clone());
         }
         let (user, key) = self.key(login)?;
-        let rados = Arc::new(self.logged_in(login, user, key, Ok).await?);
-        let earlier = self.connected.lock().replace((login.clone(), rados.clone()));
+        let rados = match self.logged_in(login, user, key, Ok).await {
+            Ok(rados) => Arc::new(rados),
+            // Overloaded monitors may still answer a command, but no login.
+            Err(error @ CephError::Unreachable { .. }) => return silent.ok_or(error),
+            Err(error) => return Err(error),
+        };
+        drop(silent);
+        let new =
+            Connection { login: login.clone(), rados: rados.clone(), renew_at: Instant::now() + RENEW_AFTER };
+        let earlier = self.connected.lock().replace(new);
         drop(tokio::task::spawn_blocking(move || drop(earlier)));
         Ok(rados)
     }
@@ -106,6 +127,8 @@ impl CephControl for CephCluster {
             let broken = self.connected.lock().take();
             // To disconnect can take long.
             drop(tokio::task::spawn_blocking(move || drop(broken)));
+        } else if let Some(kept) = self.connected.lock().as_mut().filter(|_| sent.is_ok()) {
+            kept.renew_at = Instant::now() + RENEW_AFTER;
         }
         Ok(sent?)
     }

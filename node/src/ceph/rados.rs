@@ -70,9 +70,9 @@ impl RadosError {
         matches!(self, RadosError::Failed { code, .. } if [libc::EACCES, libc::EPERM].contains(&-code))
     }
 
-    /// Whether a new connection may help. One whose ticket the monitors refuse only times out, for ever.
+    /// Whether a new connection may help.
     pub fn is_broken(&self) -> bool {
-        matches!(self, RadosError::Failed { .. } | RadosError::TimedOut)
+        matches!(self, RadosError::Failed { .. })
     }
 }
 
