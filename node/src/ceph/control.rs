@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -11,6 +11,7 @@ use pvc_coordinator::core::ceph::{
     CephControl, CephError, CephKeys, CephLogin, KEYS_OWNER, PoolContent, keyring,
 };
 use pvc_identity::{Secret, Vault};
+use tokio::time::Instant;
 
 use super::rados::{Rados, RadosError};
 
