@@ -96,7 +96,8 @@ pub use report::{GuestFacts, VmReport};
 pub use saved_settings::{Fate, SavedSettings, Setting, is_same_network};
 pub use storage::adoption::{Adoption, adopted_snapshot_names};
 pub use storage::osd_replace::{
-    OsdAction, OsdFact, OsdProgress, next_osd_step, osd_uuid, overwrite_expired, refuse_osd_in_replacement,
+    OsdAction, OsdFact, OsdProgress, is_osd_of, next_osd_step, osd_uuid, overwrite_expired,
+    refuse_osd_in_replacement,
 };
 pub use storage::volume::SNAPSHOTS_MAX;
 pub use storage::volume_checks::{SIZE_MAX, SIZE_MIN, require_quiet, stored_snapshot, task_snapshot};

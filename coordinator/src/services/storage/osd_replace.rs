@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::change::Collection;
-use pvc_model::command::{OsdAction, OsdFact, OsdProgress, next_osd_step, osd_uuid, overwrite_expired};
+use pvc_model::command::{
+    OsdAction, OsdFact, OsdProgress, is_osd_of, next_osd_step, osd_uuid, overwrite_expired,
+};
 use pvc_model::task::TaskKind::OsdReplace;
 use pvc_model::{Command, Name, Task, Uid};
 use pvc_proto::v1;
@@ -14,7 +16,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 use super::{Storage, adoption, osds};
-use crate::core::ceph::{CephError, OsdFacts};
+use crate::core::ceph::{CephError, OsdFacts, OsdMap};
 use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::services::shared::{Shared, refuse};
 use crate::status;
@@ -107,6 +109,12 @@ fn successor_of(old: OsdFacts, device: &str, overwrite: bool) -> v1::CreateOsdRe
     }
 }
 
+/// The numbers that interrupted attempts of a task have got for the disk that is now OSD `new`.
+fn unused_osds(map: &OsdMap, new: u32, is_own: impl Fn(Uid) -> bool) -> Vec<u32> {
+    let never_run = map.osds.iter().filter(|osd| osd.id != new && osd.up_from == 0);
+    never_run.filter(|osd| osd.uuid.parse().is_ok_and(&is_own)).map(|osd| osd.id).collect()
+}
+
 async fn act(storage: &Storage, task: &Task, action: OsdAction) -> Result<OsdFact, Status> {
     let OsdReplace { id, device, overwrite: was_allowed, boot_id } = task.kind.clone() else {
         return Err(Status::internal("another task"));
@@ -136,6 +144,9 @@ async fn act(storage: &Storage, task: &Task, action: OsdAction) -> Result<OsdFac
                 made => made?.id,
             };
             let map = ceph.osd_map().await?;
+            for unused in unused_osds(&map, new, |uuid| is_osd_of(task, uuid)) {
+                ceph.forget_osd(unused).await?;
+            }
             let uuid = map.osds.iter().find(|osd| osd.id == new).and_then(|osd| osd.uuid.parse::<Uid>().ok());
             OsdFact::Added { new, uuid }
         }
@@ -191,6 +202,15 @@ mod tests {
             let old = osds::find(&ceph, 3).await.unwrap();
             assert_eq!(successor_of(old, "/dev/sdd", false).encrypt, encrypted, "{metadata}");
         }
+    }
+
+    #[test]
+    fn only_the_tasks_own_osds_that_have_never_run_are_unused() {
+        let own = Uid::from_random(1);
+        let osd = |id: u32, uuid: Uid, up_from: u32| json!({"osd": id, "uuid": uuid.to_string(), "up": 0, "up_from": up_from});
+        let osds = [osd(3, own, 7), osd(4, own, 0), osd(5, Uid::from_random(2), 0), osd(6, own, 0)];
+        let map = serde_json::from_value(json!({"epoch": 9, "osds": osds})).unwrap();
+        assert_eq!(unused_osds(&map, 6, |uuid| uuid == own), [4]);
     }
 
     #[test]

@@ -139,11 +139,15 @@ pub fn osd_uuid(task: &Task, random: u128) -> Uid {
     Uid::from_random((task.meta.uid.as_u128() & TASK_BITS) | (random & !TASK_BITS))
 }
 
+pub fn is_osd_of(task: &Task, uuid: Uid) -> bool {
+    osd_uuid(task, uuid.as_u128()) == uuid
+}
+
 /// Whether a task has made the OSD with this uuid to replace `old`. It may be an earlier task that was cancelled or has failed.
 fn is_successor(world: &World, old: u32, uuid: Uid) -> bool {
     let mut tasks =
         world.tasks.values().filter(|task| matches!(task.kind, TaskKind::OsdReplace { id, .. } if id == old));
-    tasks.any(|task| task.state != TaskState::Succeeded && osd_uuid(task, uuid.as_u128()) == uuid)
+    tasks.any(|task| task.state != TaskState::Succeeded && is_osd_of(task, uuid))
 }
 
 fn replacement_of(world: &World, old: u32) -> Option<&Task> {
