@@ -41,7 +41,7 @@ pub enum Invariant {
     OneHostAtATime,
     /// An upgrade, a change of layouts or a power-off without force ends no guest.
     GuestsAreSpared,
-    /// After a change of power, an upgrade or a change of layouts has succeeded, the hosts are as it says.
+    /// After a task has succeeded, the hosts, OSDs, images and VMs are as it says.
     SuccessIsTrue,
     /// Each term has at most one leader.
     OneLeader,

@@ -24,6 +24,8 @@ pub struct Topology {
     pub boot_ids: bool,
     /// Whether it also has a local pool, one in Ceph, and a backup repository with a plan.
     pub full_storage: bool,
+    /// Whether PVC runs that Ceph, with an OSD on each host.
+    pub own_ceph: bool,
     /// None: the product's default.
     pub fence_delay_seconds: Option<u32>,
     /// `store.patience` of the coordinators: the factor by which their elections are slower than usual.
@@ -43,6 +45,7 @@ impl Default for Topology {
             guards: false,
             boot_ids: false,
             full_storage: false,
+            own_ceph: false,
             fence_delay_seconds: None,
             patience: 1,
         }

@@ -9,14 +9,16 @@ use pvc_model::bmc::{PowerChange, PowerOrder};
 use pvc_model::command::ImportRun;
 use pvc_model::task::{TaskKind, TaskState};
 use pvc_model::upgrade::UpgradePhase;
+use pvc_model::vm::Power;
 use pvc_model::volume::VolumePhase;
-use pvc_model::{Command, Node, Task, Volume, World, plan};
+use pvc_model::{Command, Node, Task, Vm, Volume, World, plan};
 
 use super::checks::healed::lacks_a_volume;
 use super::checks::host_tasks::node_in_turn;
 use super::checks::ledger::is_copy;
 use super::context::SimContext;
 use super::operations::next_run;
+use super::scripts::is_building;
 use super::workload::set_schedulable;
 use crate::dice::Dice;
 use crate::simulated::net::Place;
@@ -28,11 +30,19 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 pub fn next(world: &World) -> Option<Command> {
     finish_export(world)
         .or_else(|| next_run(world, ImportRun::Final))
+        .or_else(|| stop_kept_builder(world))
         .or_else(|| power_on(world))
         .or_else(|| decide_on_upgrade(world))
         .or_else(|| give_up_turn(world))
         .or_else(|| end_maintenance(world))
         .or_else(|| remove_lost_copy(world))
+}
+
+/// The VM of a failed build, and its clones, are not restarted after a failure.
+fn stop_kept_builder(world: &World) -> Option<Command> {
+    let is_kept = |vm: &Vm| !vm.spec.recover && vm.spec.cloud_init.is_some() && !is_building(world, vm);
+    let vm = world.vms.values().find(|vm| vm.desired == Power::On && is_kept(vm))?;
+    Some(Command::StopVm { name: vm.meta.name.clone() })
 }
 
 /// Once, for a host that a user has powered off.

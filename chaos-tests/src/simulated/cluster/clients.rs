@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pvc_coordinator::core::Committed;
-use pvc_coordinator::services::{Backups, ClusterInfo, Repositories};
+use pvc_coordinator::services::{Backups, Shared};
 use pvc_model::{Command, Name, ObjectKey, Rejection, Uid};
 use pvc_proto::v1;
-use pvc_proto::v1::cluster_service_server::ClusterService as _;
-use pvc_proto::v1::repository_service_server::RepositoryService as _;
 use raft_store::Key;
 use tonic::{Response, Status};
 
@@ -139,28 +137,15 @@ impl Clients {
         });
     }
 
-    /// Asks once for an upgrade to a new version. What it does shows in the tasks.
-    pub fn upgrade(&self, at: Place, request: v1::UpgradeClusterRequest) {
+    /// Calls a method that starts a task, once. What it does shows in the tasks.
+    pub fn call<F>(&self, at: Place, method: impl FnOnce(Shared) -> F + Send + 'static)
+    where
+        F: Future<Output = Result<Response<v1::Task>, Status>> + Send + 'static,
+    {
         let sim = self.sim.clone();
-        sim.systems.publish();
         tokio::spawn(async move {
-            let begin =
-                async |shared| ClusterInfo::new(shared).upgrade_cluster(services::as_admin(request)).await;
-            if let Err(refusal) = services::call(&sim, at, begin).await {
-                sim.trace.say(format!("the upgrade is refused: {}", refusal.message()));
-            }
-        });
-    }
-
-    /// Asks once for a new repository. What it does shows in the tasks.
-    pub fn add_repository(&self, at: Place, name: &str) {
-        let sim = self.sim.clone();
-        let request = services::repository::create_request(name);
-        tokio::spawn(async move {
-            let add =
-                async |shared| Repositories(shared).create_repository(services::as_admin(request)).await;
-            if let Err(refusal) = services::call(&sim, at, add).await {
-                sim.trace.say(format!("the repository is refused: {}", refusal.message()));
+            if let Err(refusal) = services::call(&sim, at, method).await {
+                sim.trace.say(format!("the call is refused: {}", refusal.message()));
             }
         });
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pvc_coordinator::core::ceph::FakeCeph;
 use pvc_node::hypervisor::fake::{FakeWorld, Timing};
 use pvc_node::primary::fake::FakeSegment;
 use pvc_node::storage::fake::FakeStorage;
@@ -16,6 +15,8 @@ use super::checks::circumstances::Circumstances;
 use super::checks::host_tasks::HostTaskWatch;
 use super::checks::ledger::Ledger;
 use super::checks::repository_copies::CopyWatch;
+use super::checks::results::ResultWatch;
+use super::osds::Osds;
 use super::services::Services;
 use super::systems::Systems;
 use crate::invariants::Invariants;
@@ -48,9 +49,10 @@ pub struct SimContext {
     pub host_tasks: HostTaskWatch,
     pub circumstances: Circumstances,
     pub copies: CopyWatch,
+    pub results: ResultWatch,
     pub systems: Systems,
     pub services: Services,
-    pub ceph: FakeCeph,
+    pub osds: Osds,
     /// The network segment with the floating address.
     pub segment: FakeSegment,
     pub leases: Leases,
@@ -68,22 +70,25 @@ impl SimContext {
         let leases = Leases::default();
         let guests = FakeWorld::new(Timing::default());
         let storage = Storage::default();
+        let host_power = HostPower::new(guests.clone(), leases.clone(), invariants.clone());
+        let ledger = Ledger::new(storage.contents.clone(), invariants.clone());
         SimContext {
-            host_power: HostPower::new(guests.clone(), leases.clone(), invariants.clone()),
+            osds: Osds::new(host_power.clone(), ledger.clone(), invariants.clone(), trace.clone()),
+            host_power,
             seed,
             change_log: ChangeLog::default(),
             begun: Instant::now(),
             net: Net::new(seed, trace.clone()).by_connections(CONNECTIONS_END),
             directory: Directory::default(),
             guests,
-            ledger: Ledger::new(storage.contents.clone(), invariants.clone()),
+            ledger,
             storage,
             host_tasks: HostTaskWatch::default(),
             circumstances: Circumstances::default(),
             copies: CopyWatch::default(),
             systems: Systems::default(),
             services: Services::default(),
-            ceph: FakeCeph::default(),
+            results: ResultWatch::default(),
             frozen: Arc::default(),
             segment: FakeSegment::default(),
             replicas: Replicas::new(invariants.clone(), leases.clone()),

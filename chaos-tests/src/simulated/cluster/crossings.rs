@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::checks::circumstances::Circumstances;
 use super::operations::{Draw, Operation};
 use super::script::Fixture;
+use super::scripts;
 use super::workload::{self, VMS, name, spec_in};
 use crate::dice::Dice;
 use crate::invariants::Invariant;
@@ -180,7 +181,11 @@ impl Round<'_> {
             || takes_turns
                 && says("it is not reachable")
                 && self.world.nodes.keys().any(|node| says(&format!("node {node}:")) && was_cut(node))
-            || Operation::of(&task.kind) == Ok(Operation::BackupRemoveMatching) && says("removed, but not")
+            || task.kind.backup().is_some_and(|job| job.work.rehearsal().is_some()) && says("none of the VMs was running")
+            || scripts::has_failed_by_itself(task)
+            || says("the VM was stopped before the script had ended")
+                && (closes_nodes || has_switched_power || self.has(|other| ends_guest_of(task, other)))
+            || Operation::of(&task.kind) == Operation::BackupRemoveMatching && says("removed, but not")
     }
 
     fn is_removed(&self, task: &Task) -> bool {
@@ -209,6 +214,13 @@ fn is_cancelled_shutdown_for(task: &Task, other: &Task) -> bool {
     // A clone needs the guest of its source.
     let is_needed = is_same_guest || task.kind.creates_vm();
     other.state == TaskState::Cancelled && presses_power_button(other) && is_needed
+}
+
+fn ends_guest_of(task: &Task, other: &Task) -> bool {
+    let ends_guest = presses_power_button(other)
+        || matches!(other.kind, TaskKind::VmStop | TaskKind::VmRestart | TaskKind::VmRollBackAndStart { .. });
+    ends_guest
+        && (other.subject.uid() == task.subject.uid() || matches!(other.subject, Subject::Cluster { .. }))
 }
 
 fn presses_power_button(task: &Task) -> bool {
@@ -304,11 +316,7 @@ pub fn request(fixture: &mut Fixture, dice: &Dice, vm: &Name) {
         0 | 1 => workload::cancel(dice, &world).map(Into::into),
         2 => workload::without_a_task(dice, &world, vm).map(Into::into),
         3..8 if hasty.is_some() => hasty.map(Into::into),
-        _ => {
-            let backups = sim.services.repositories.all();
-            let images = sim.storage.contents.image_names();
-            Draw { dice, world: &world, vm, backups: &backups, images: &images }.any(weight)
-        }
+        _ => Draw::new(sim, dice, &world, vm).any(weight),
     };
     request.into_iter().for_each(|request| fixture.send(request));
 }

@@ -162,6 +162,11 @@ impl Daemon {
         sim.storage.release_all(place);
         let (boots, drawn) = (host.boots, AtomicU64::new(0));
         let (probed, network_health) = watch::channel(pvc_model::node::NetworkHealth::default());
+        let mut settings = Settings::simulated(place.migration_address());
+        if let Some(folder) = sim.services.host_folder(place) {
+            settings.console_dir.clone_from(&folder);
+            settings.seeds_dir = folder;
+        }
         let deps = Deps {
             me: place.node(),
             link: Arc::new(SimLink {
@@ -187,7 +192,7 @@ impl Daemon {
             settings: Settings {
                 pool_directories: sim.storage.directories(),
                 boot_id: if host.has_boot_id { sim.host_power.boot_id(place) } else { String::new() },
-                ..Settings::simulated(place.migration_address())
+                ..settings
             },
             uploads: Arc::default(),
             network_health,
@@ -283,7 +288,7 @@ impl Daemon {
                 lease: host.timing.election_max,
                 power: Arc::new(bmc_network),
                 probe: Arc::new(look),
-                ceph: Arc::new(sim.ceph.clone()),
+                ceph: Arc::new(sim.osds.clone()),
                 packages: Arc::new(SimPackages { sim: sim.clone(), here: place, gone: gone.clone() }),
                 pause: Some(pause.clone()),
                 ..CoordinatorOptions::default()
@@ -380,6 +385,7 @@ async fn keep_ledger(sim: SimContext, coordinator: Coordinator) {
         sim.host_tasks.follow(&sim, &world);
         sim.circumstances.follow(&world);
         sim.copies.follow(&sim, &world);
+        sim.results.follow(&sim, &world);
     }
 }
 

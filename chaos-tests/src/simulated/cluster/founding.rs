@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use pvc_coordinator::core::Coordinator;
+use pvc_coordinator::core::ceph::{CephKeys, KEYS_OWNER};
 use pvc_coordinator::services::Repositories;
 use pvc_model::bmc::Sealed;
 use pvc_model::ceph::Ceph;
@@ -27,7 +28,7 @@ use super::guard::SimGuard;
 use super::services::repository::{PLAN, REPOSITORY, create_request};
 use super::services::{self, as_admin};
 use super::workload::{DISK_BYTES, name};
-use super::{Cluster, Machine};
+use super::{Cluster, Machine, scripts};
 use crate::dice::Dice;
 use crate::invariants::Invariant;
 use crate::simulated::guests::GuestWatch;
@@ -90,11 +91,12 @@ impl Cluster {
                 switched_off: None,
             });
         }
-        let ca_folder = topology.full_storage.then(|| {
+        let folder = topology.full_storage.then(|| {
             sim.storage.add_other_kinds(machines.iter().map(|machine| machine.host.place));
             sim.services.enable()
         });
         tokio::spawn(keep_writing(sim.clone()));
+        tokio::spawn(scripts::keep_running(sim.clone()));
         let watch = GuestWatch::new(sim.guests.clone(), sim.pools(), sim.invariants.clone());
         let mut cluster = Cluster {
             outages: Default::default(),
@@ -104,7 +106,7 @@ impl Cluster {
             watch,
             roles: RoleWatch::default(),
             dead: None,
-            _ca_folder: ca_folder,
+            _folder: folder,
         };
         let founding = cluster.enrol_all(topology);
         if tokio::time::timeout(FOUNDED_WITHIN, founding).await.is_err() {
@@ -167,17 +169,21 @@ impl Cluster {
             core.worlds().wait_for(armed).await.expect("the core runs");
         }
         if topology.full_storage {
-            self.add_pools(&core).await;
+            self.add_pools(&core, topology.own_ceph).await;
             self.add_repository(&core).await;
         }
     }
 
-    async fn add_pools(&self, core: &Coordinator) {
+    async fn add_pools(&self, core: &Coordinator, own_ceph: bool) {
+        if own_ceph {
+            self.places().into_iter().for_each(|place| self.sim.osds.found(place));
+        }
+        let keys = CephKeys::generate(0, Default::default);
         let ceph = Ceph {
             fsid: Uid::from_random(FSID),
-            monitors: vec![MONITOR.to_owned()],
+            monitors: Vec::from_iter((!own_ceph).then(|| MONITOR.to_owned())),
             user: "pvc".to_owned(),
-            keys: Sealed(vec![1]),
+            keys: Sealed(self.sim.services.vault().seal(KEYS_OWNER, &keys.text()).expect("the CA is there")),
             founder: None,
             pools: Default::default(),
             hosts: Default::default(),

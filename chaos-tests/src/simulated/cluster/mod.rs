@@ -15,10 +15,12 @@ pub mod guard;
 pub mod link;
 mod meetings;
 pub mod operations;
+pub mod osds;
 mod partial_failures;
 mod rolling;
 pub mod sabotage;
 pub mod script;
+mod scripts;
 pub mod services;
 pub mod spoiled_contents;
 pub mod stories;
@@ -90,7 +92,7 @@ pub struct Cluster {
     outages: OutageWatch,
     /// A host that no button and no BMC powers on.
     dead: Option<Place>,
-    _ca_folder: Option<TempDir>,
+    _folder: Option<TempDir>,
 }
 
 impl Cluster {

@@ -3,11 +3,15 @@
 
 use std::time::Duration;
 
+use pvc_coordinator::services::{Backups, ClusterInfo, Repositories, Storage};
 use pvc_model::phase::{VmPhase, vm_phase};
 use pvc_model::upgrade::UpgradeStep;
 use pvc_model::vm::VmSpec;
 use pvc_model::{Command, Name, World};
 use pvc_proto::v1::backup_service_server::BackupService as _;
+use pvc_proto::v1::cluster_service_server::ClusterService as _;
+use pvc_proto::v1::repository_service_server::RepositoryService as _;
+use pvc_proto::v1::storage_service_server::StorageService as _;
 use raft_store::{Checkpoint, View};
 use tokio::time::Instant;
 
@@ -21,6 +25,7 @@ use super::clients::{CallState, Clients};
 use super::faults::Nemesis;
 use super::operations::Request;
 use super::services::as_admin;
+use super::services::repository::create_request;
 use super::workload::{self, VMS, any_size, name, spec, spec_in};
 use crate::dice::Dice;
 use crate::invariants::Invariant;
@@ -43,8 +48,8 @@ const LONG_REST: Duration = Duration::from_secs(7);
 /// Runs the test for one seed.
 pub async fn play(seed: u64, verbose: bool) -> Outcome {
     // So the default seeds complete every operation, whatever the dice say.
-    if seed == 0 {
-        return super::tour::tour(seed, verbose).await;
+    if let Some(routes) = super::tour::TOURS.get(seed as usize) {
+        return super::tour::tour(routes, seed, verbose).await;
     }
     let dice = Dice::new(seed, "script");
     // Minutes of virtual time cost as much as several storms.
@@ -56,6 +61,9 @@ pub async fn play(seed: u64, verbose: bool) -> Outcome {
     }
     if dice.per_mille(120) {
         return super::rolling::hosts_take_turns(seed, verbose).await;
+    }
+    if dice.per_mille(200) {
+        return super::tour::a_route_in_a_storm(seed, verbose).await;
     }
     let mut fixture = Fixture::set(&topology(&dice), seed, verbose).await;
     let guests = 1 + dice.roll(4) as usize;
@@ -88,6 +96,7 @@ fn topology(dice: &Dice) -> Topology {
         guards: dice.per_mille(300),
         boot_ids: true,
         full_storage: dice.per_mille(500),
+        own_ceph: dice.per_mille(300),
         // Most storms end before the default has passed.
         fence_delay_seconds: dice.per_mille(700).then(|| 3 + dice.roll(3) as u32),
         patience: 1,
@@ -278,8 +287,25 @@ impl Fixture {
             Request::TestBackup(request) => {
                 self.clients.restore(leader, async |service| service.test_backup(as_admin(request)).await);
             }
-            Request::Upgrade(request) => self.clients.upgrade(leader, request),
-            Request::AddRepository(name) => self.clients.add_repository(leader, name),
+            Request::RestoreCluster(request) => {
+                let restore =
+                    async |service: Backups| service.restore_from_repository(as_admin(*request)).await;
+                self.clients.restore(leader, restore);
+            }
+            Request::Upgrade(request) => {
+                self.cluster.sim.systems.publish();
+                let begin = async |shared| ClusterInfo::new(shared).upgrade_cluster(as_admin(request)).await;
+                self.clients.call(leader, begin);
+            }
+            Request::AddRepository(name) => {
+                let request = as_admin(create_request(name));
+                self.clients
+                    .call(leader, async |shared| Repositories(shared).create_repository(request).await);
+            }
+            Request::ReplaceOsd(request) => {
+                self.clients
+                    .call(leader, async |shared| Storage(shared).replace_osd(as_admin(request)).await);
+            }
             Request::ShutDownHost(place) => self.nemesis.shut_down(&mut self.cluster, place),
         }
     }

@@ -16,6 +16,7 @@ use super::meetings::{
 use super::partial_failures::partial_failure;
 use super::rolling::hosts_take_turns;
 use super::script::Fixture;
+use super::tour::a_route_in_a_storm;
 use super::workload::{self, name, spec};
 use crate::dice::Dice;
 use crate::invariants::Invariant;
@@ -58,6 +59,7 @@ stories! {
     "a-cancel-meets-a-new-disk" => a_cancel_meets_a_new_disk,
     "a-shutdown-meets-a-disk-move" => a_shutdown_meets_a_disk_move,
     "hosts-take-turns" => hosts_take_turns,
+    "a-route-in-a-storm" => a_route_in_a_storm,
     "a-partial-failure" => partial_failure,
 }
 

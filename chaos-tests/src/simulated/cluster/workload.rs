@@ -26,10 +26,11 @@ pub fn name(text: &str) -> Name {
     text.parse().expect("a name")
 }
 
-/// A VM with its own disk. It is restarted as often as necessary.
+/// A VM with its own disk, and its first name as a tag. It is restarted as often as necessary.
 pub fn spec(vm: &Name) -> VmSpec {
     let disk = Disk { create_bytes: DISK_BYTES, ..Disk::new(name(&format!("{vm}-disk")), name(POOL)) };
-    VmSpec { max_restarts: 100, shutdown_grace_seconds: 5, disks: vec![disk], ..VmSpec::new(1, 64) }
+    let tags = [vm.clone()].into();
+    VmSpec { max_restarts: 100, shutdown_grace_seconds: 5, tags, disks: vec![disk], ..VmSpec::new(1, 64) }
 }
 
 pub fn any_pool(dice: &Dice, world: &World) -> Name {
@@ -82,11 +83,7 @@ pub fn next(dice: &Dice, sim: &SimContext, world: &World, number: usize) -> Opti
         10..16 => cancel(dice, world),
         16..18 => node_work(dice, world),
         18..23 => without_a_task(dice, world, known),
-        _ => {
-            let backups = sim.services.repositories.all();
-            let images = sim.storage.contents.image_names();
-            return Draw { dice, world, vm: known, backups: &backups, images: &images }.any(weight_in_storms);
-        }
+        _ => return Draw::new(sim, dice, world, known).any(weight_in_storms),
     };
     command.map(Request::Command)
 }

@@ -1,5 +1,7 @@
 //! Tests that each check detects a violation of its rule. A check that cannot fail proves nothing.
 
+use std::time::Duration;
+
 use pvc_chaos_tests::invariants::{Invariant, Invariants};
 use pvc_chaos_tests::simulated::cluster::checks::history::{End, check};
 use pvc_chaos_tests::simulated::cluster::clients::{CallState, Deed, actor, mark};
@@ -13,6 +15,7 @@ use pvc_chaos_tests::simulated::leases::Leases;
 use pvc_chaos_tests::simulated::net::Place;
 use pvc_chaos_tests::simulated::replicas::Replicas;
 use pvc_chaos_tests::simulated::run::{count_panics, run};
+use pvc_coordinator::core::ceph::{CephControl as _, CephLogin};
 use pvc_model::task::{Subject, Task, TaskKind, TaskState};
 use pvc_model::vm::DiskBus;
 use pvc_model::{Changes, Command, Meta, Object, Rejection, Timestamp, Uid, Vm, World};
@@ -142,7 +145,7 @@ impl Transport for Nobody {
         _: &Member,
         _: raft_store::RpcKind,
         _: bytes::Bytes,
-        _: std::time::Duration,
+        _: Duration,
     ) -> Result<bytes::Bytes, raft_store::TransportError> {
         Err(raft_store::TransportError::Timeout)
     }
@@ -152,7 +155,7 @@ impl Transport for Nobody {
         _: &Member,
         _: bytes::Bytes,
         _: std::pin::Pin<Box<dyn tokio::io::AsyncRead + Send>>,
-        _: std::time::Duration,
+        _: Duration,
     ) -> Result<bytes::Bytes, raft_store::TransportError> {
         Err(raft_store::TransportError::Timeout)
     }
@@ -228,4 +231,48 @@ async fn what_was_lost_done_twice_or_done_though_refused_is_noticed() {
     world.put(task("t3", actor(0)));
     assert_eq!(judge(&[deed(0, CallState::Unknown("lost".to_owned()))], &world), [Invariant::NothingTwice]);
     assert_eq!(mark(3), "deed-3");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_success_without_its_result_is_noticed() {
+    let build = TaskKind::ImageBuild { image: name("base"), keep: false, output: String::new() };
+    let device = "/dev/sdb".to_owned();
+    let replacement = TaskKind::OsdReplace { id: 0, device, overwrite: false, boot_id: String::new() };
+    for kind in [build, replacement] {
+        for (state, broken) in
+            [(TaskState::Failed, None), (TaskState::Succeeded, Some(Invariant::SuccessIsTrue))]
+        {
+            let (sim, _) = sim();
+            sim.osds.found(Place(1));
+            let Object::Task(other) = task("t1", actor(0)) else { panic!("it is a task") };
+            let mut world = World::default();
+            world.put(Object::Task(Task { kind: kind.clone(), state, ..other }));
+            world.revision = 1;
+            sim.results.follow(&sim, &world);
+            assert_eq!(rules(&sim.invariants), broken.as_slice(), "{kind:?}, {state:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_osd_that_is_destroyed_with_its_data_is_noticed() {
+    let (sim, _) = sim();
+    for place in [Place(1), Place(2), Place(3)] {
+        sim.host_power.add(place);
+        sim.osds.found(place);
+    }
+    let login =
+        CephLogin { fsid: Uid::from_random(1), monitors: Vec::new(), user: None, keys: Default::default() };
+    let order = async |prefix: &str, id: u32| {
+        let command = serde_json::json!({"prefix": prefix, "id": id}).to_string();
+        sim.osds.command(&login, &command, &[]).await.expect("it is answered");
+    };
+    order("osd out", 0).await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    order("osd purge-actual", 0).await;
+    assert_eq!(rules(&sim.invariants), []);
+    order("osd out", 1).await;
+    order("osd purge-actual", 1).await;
+    sim.osds.clear(Place(3), 2);
+    assert_eq!(rules(&sim.invariants), [Invariant::WritesSurvive, Invariant::WritesSurvive]);
 }

@@ -3,7 +3,7 @@
 use pvc_model::node::NodeRole;
 use pvc_model::task::TaskKind;
 use pvc_model::vm::Power;
-use pvc_model::{Name, Task, Vm, Volume, World, plan};
+use pvc_model::{Name, Task, Vm, Volume, World, ceph, plan};
 
 use super::healed::lacks_a_volume;
 use super::host_tasks::node_in_turn;
@@ -59,6 +59,14 @@ fn is_flush_without_target(world: &World, task: &Task, dead: &Name) -> bool {
         && world.nodes.values().all(|node| node.spec.maintenance || node.meta.name == *dead)
 }
 
+/// The dead host's OSD is missing, so no other host with one may go.
+fn awaits_ceph(world: &World, task: &Task) -> bool {
+    let is_turn = matches!(task.kind, TaskKind::ClusterUpgrade | TaskKind::ClusterNetwork);
+    let flushed = task.subject.name().filter(|_| matches!(task.kind, TaskKind::NodeFlush { .. }));
+    let is_needed = |node: &Name| ceph::needs_host(world, node).is_some();
+    flushed.is_some_and(is_needed) || is_turn && world.nodes.keys().any(is_needed)
+}
+
 /// An empty node in maintenance is not fenced by the cluster, so it may still be working on its volumes.
 fn awaits_volume_work(world: &World, task: &Task, dead: &Name) -> bool {
     matches!(task.kind, TaskKind::NodeFlush { .. })
@@ -81,10 +89,11 @@ fn needs(world: &World, task: &Task, dead: &Name) -> bool {
     let mut volumes = (world.volumes_of_task(&task.meta.name))
         .chain(world.volumes_with_uid(uid))
         .chain(files.flat_map(|(_, uid)| world.volumes_with_uid(*uid)));
-    // A test waits until the cluster is whole again.
-    task.kind == TaskKind::ClusterTest
+    // These wait until the cluster is whole again.
+    matches!(task.kind, TaskKind::ClusterTest | TaskKind::OsdReplace { .. })
         || holds_up_turns(world, task, dead)
         || is_flush_without_target(world, task, dead)
+        || awaits_ceph(world, task)
         || awaits_volume_work(world, task, dead)
         || awaits_busy_vm(world, task, dead)
         || volumes.any(|volume| is_on(world, volume, dead))

@@ -3,6 +3,7 @@
 use pvc_model::node::Reachability;
 use pvc_model::phase::{VmPhase, vm_phase};
 use pvc_model::primary::PrimaryPhase;
+use pvc_model::task::{TaskKind, TaskState};
 use pvc_model::vm::Power;
 use pvc_model::volume::{RollBackPhase, Volume, VolumePhase};
 use pvc_model::{Vm, World};
@@ -42,6 +43,9 @@ pub fn ailments(cluster: &Cluster) -> Vec<String> {
     of_guests(cluster, &world, &mut ailments);
     ailments.extend(disks::ailments(&cluster.sim, &world));
     ailments.extend(host_tasks::ailments(&cluster.sim, &world));
+    let mut replacements =
+        world.tasks.values().filter(|task| matches!(task.kind, TaskKind::OsdReplace { .. }));
+    ailments.extend(cluster.sim.osds.ailments(replacements.all(|task| task.state == TaskState::Succeeded)));
     ailments
 }
 

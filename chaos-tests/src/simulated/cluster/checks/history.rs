@@ -106,7 +106,9 @@ fn acknowledged(number: usize, deed: &Deed, deeds: &[Deed], end: &End<'_>, invar
 /// Whether the task has removed the VM that it has made.
 fn is_temporary(task: &Task) -> bool {
     let is_test = task.kind.backup().is_some_and(|job| job.work.test().is_some());
-    is_test || task.kind.creates_vm() && task.state != TaskState::Succeeded
+    is_test
+        || matches!(task.kind, TaskKind::ImageBuild { .. })
+        || task.kind.creates_vm() && task.state != TaskState::Succeeded
 }
 
 fn is_restore(task: &Task) -> bool {

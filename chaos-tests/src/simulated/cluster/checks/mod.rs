@@ -9,5 +9,6 @@ pub mod host_tasks;
 pub mod ledger;
 pub mod outages;
 pub mod repository_copies;
+pub mod results;
 pub mod roles;
 pub mod watching;

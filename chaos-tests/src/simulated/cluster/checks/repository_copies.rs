@@ -34,13 +34,14 @@ impl CopyWatch {
         let repositories = &sim.services.repositories;
         for task in world.tasks.values().filter(|task| task.meta.revision > before) {
             let Some(job) = task.kind.backup() else { continue };
-            let Work::Copy { from, .. } = &job.work else { continue };
+            let Work::Copy { from, plan } = &job.work else { continue };
             let name = &task.meta.name;
             let target = &job.repository;
             let due = book.due.entry(name.clone()).or_insert_with(|| repositories.list(from.as_str()));
             if task.state != TaskState::Succeeded {
                 continue;
             }
+            due.retain(|backup| plan.as_ref().is_none_or(|plan| backup.plan == plan.as_str()));
             // Users remove backups from the source only.
             for original in due.iter().filter_map(|backup| repositories.get(from.as_str(), &backup.id)) {
                 let id = &original.backup.id;

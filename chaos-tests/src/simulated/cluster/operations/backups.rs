@@ -1,11 +1,12 @@
 //! Requests about backups. They make no sense in a cluster without a repository.
 
-use pvc_model::backup::{BackupFilter, Work};
+use pvc_model::backup::{BackupFilter, PlanCopy, PlanSpec, Work};
 use pvc_model::command::BackupCommand;
 use pvc_model::{Command, Name};
-use pvc_proto::v1::{RestoreBackupRequest, TestBackupRequest};
+use pvc_proto::v1::{Rehearsal, RestoreBackupRequest, RestoreFromRepositoryRequest, TestBackupRequest};
 
 use super::{Draw, Request};
+use crate::simulated::CLUSTER;
 use crate::simulated::cluster::services::repository::{Listed, MIRROR, PLAN, REPOSITORY};
 use crate::simulated::cluster::workload::{VOLUMES, any_pool, name};
 
@@ -13,7 +14,7 @@ use crate::simulated::cluster::workload::{VOLUMES, any_pool, name};
 const RESTORED: &str = "restored";
 
 impl Draw<'_> {
-    fn repository(&self) -> Option<Name> {
+    pub(super) fn repository(&self) -> Option<Name> {
         Some(name(REPOSITORY)).filter(|repository| self.world.repositories.contains_key(repository))
     }
 
@@ -36,9 +37,46 @@ impl Draw<'_> {
         (!self.world.repositories.contains_key(&name(MIRROR))).then_some(Request::AddRepository(MIRROR))
     }
 
-    pub(super) fn copy_repository(&self) -> Option<Request> {
-        let work = Work::Copy { from: self.repository()?, plan: None };
-        Some(Request::Command(BackupCommand::Begin { repository: name(MIRROR), work }.into()))
+    pub(super) fn in_mirror(&self, work: Work) -> Option<Request> {
+        self.repository()?;
+        let begin = BackupCommand::Begin { repository: name(MIRROR), work };
+        self.add_mirror().or(Some(Request::Command(begin.into())))
+    }
+
+    /// The copy follows the plan's run.
+    pub(super) fn copy_by_plan(&self) -> Option<Request> {
+        let plan = self.world.backup_plans.get(&name(PLAN))?;
+        if plan.spec.copy.is_some() {
+            return self.run_plan().map(Request::Command);
+        }
+        let spec =
+            PlanSpec { copy: Some(PlanCopy { repository: name(MIRROR), keep: None }), ..plan.spec.clone() };
+        let update =
+            BackupCommand::UpdatePlan { name: name(PLAN), spec, expected_revision: plan.meta.revision };
+        self.add_mirror().or(Some(Request::Command(update.into())))
+    }
+
+    /// Of the VMs that have the tag of a removed one.
+    pub(super) fn restore_cluster(&self, is_rehearsal: bool) -> Option<Request> {
+        let removed = self.backup_with(|listed| self.is_of_removed_vm(listed))?;
+        let mut disks = removed.backup.disks.iter().map(|disk| name(&disk.volume));
+        if let Some(name) = disks.find(|volume| self.world.volumes.contains_key(volume)) {
+            return Some(Command::DeleteVolume { name, expected_revision: 0 }.into());
+        }
+        let rehearsal = Rehearsal { hold_seconds: self.dice.roll(4) as u32, ..Default::default() };
+        Some(Request::RestoreCluster(Box::new(RestoreFromRepositoryRequest {
+            repository: REPOSITORY.to_owned(),
+            cluster: CLUSTER.to_owned(),
+            tags: vec![removed.backup.subject.strip_prefix("vm/")?.to_owned()],
+            start: !is_rehearsal && self.dice.per_mille(500),
+            instant: !is_rehearsal && self.dice.per_mille(300),
+            rehearsal: is_rehearsal.then_some(rehearsal),
+            ..Default::default()
+        })))
+    }
+
+    fn is_of_removed_vm(&self, listed: &Listed) -> bool {
+        listed.backup.subject.strip_prefix("vm/").is_some_and(|vm| !self.world.vms.contains_key(&name(vm)))
     }
 
     pub(super) fn back_up(&self) -> Option<Command> {
@@ -104,13 +142,7 @@ impl Draw<'_> {
 
     /// A VM that was removed gets its name and its uid again.
     pub(super) fn restore_new_vm(&self, instant: bool) -> Option<Request> {
-        let is_removed = |listed: &Listed| {
-            listed
-                .backup
-                .subject
-                .strip_prefix("vm/")
-                .is_some_and(|vm| !self.world.vms.contains_key(&name(vm)))
-        };
+        let is_removed = |listed: &Listed| self.is_of_removed_vm(listed);
         if let Some(listed) = self.backup_with(is_removed).filter(|_| self.dice.per_mille(500)) {
             return Some(Request::Restore(RestoreBackupRequest { instant, ..self.restore(listed) }));
         }

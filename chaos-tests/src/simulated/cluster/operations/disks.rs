@@ -10,11 +10,13 @@ use pvc_model::{Command, Name, Volume, World};
 
 use super::Draw;
 use crate::simulated::cluster::chores::FILE_BYTES;
+use crate::simulated::cluster::scripts::{is_building, with_script};
 use crate::simulated::cluster::workload::{DISK_BYTES, VOLUMES, any_pool, attach_or_detach, name, spec_in};
 
 const SNAPSHOT: &str = "snap";
 const CLONE: &str = "clone";
 const IMPORTED: &str = "imported";
+const IMAGE: &str = "built";
 
 fn raw_file() -> Import {
     Import { raw: true, ..Import::default() }
@@ -96,6 +98,24 @@ impl Draw<'_> {
             spec.disks.iter_mut().for_each(|disk| disk.create_bytes = 0);
             import(name, spec, run)
         })
+    }
+
+    pub(super) fn build_image(&self) -> Option<Command> {
+        // Only the hosts of clusters with services have console logs.
+        self.repository()?;
+        let image = name(IMAGE);
+        if self.world.volumes.get(&image).is_some_and(|volume| self.is_unused(volume)) {
+            return Some(Command::DeleteVolume { name: image, expected_revision: 0 });
+        }
+        let builder = name(&format!("build-{image}"));
+        let is_kept = self.world.vms.get(&builder).is_some_and(|vm| !is_building(self.world, vm));
+        if is_kept {
+            return self.make_room_for(&builder);
+        }
+        let disk = Disk { create_bytes: DISK_BYTES, ..Disk::new(image.clone(), self.pool()) };
+        let exit_code = u8::from(self.dice.per_mille(300));
+        let spec = with_script(VmSpec { disks: vec![disk], ..VmSpec::new(1, 64) }, exit_code);
+        Some(Command::BuildImage { name: image, spec, keep: self.dice.per_mille(300) })
     }
 
     /// None: the user believes that the VM has none.

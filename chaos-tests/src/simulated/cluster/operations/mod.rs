@@ -1,4 +1,4 @@
-//! The operations that simulated users request. Each kind of task is one of them, or has a reason why it is not.
+//! The operations that simulated users request. Each kind of task is one of them.
 
 mod adoptions;
 mod backups;
@@ -17,7 +17,6 @@ use pvc_model::{Task, World};
 
 pub use self::disks::next_run;
 pub use self::request::{Draw, Request};
-use crate::simulated::cluster::services::repository::REPOSITORY;
 use crate::simulated::tally::Tally;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -54,6 +53,8 @@ pub enum Operation {
     VolumeRollBack,
     VolumeAdopt,
     VolumeRelease,
+    ImageBuild,
+    OsdReplace,
     NodeFlush,
     NodeShutdown,
     NodeReady,
@@ -81,15 +82,17 @@ pub enum Operation {
     RestoreDisk,
     RestoreInstantly,
     RestoreInPlaceInstantly,
+    /// Into the cluster that has saved the state, when VMs have been removed there.
+    RestoreCluster,
+    RestoreRehearsal,
     RepositoryAdd,
     RepositoryCopy,
+    RepositoryCopyByPlan,
+    RepositoryLock,
+    RepositoryUndelete,
     RepositoryVerify,
     RepositoryPrune,
 }
-
-/// Why the simulator draws no task of a kind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotDrawn(pub &'static str);
 
 impl Operation {
     pub fn all() -> impl Iterator<Item = Operation> {
@@ -97,8 +100,8 @@ impl Operation {
     }
 
     /// No arm may match all other kinds: a new one must be decided on here.
-    pub fn of(kind: &TaskKind) -> Result<Operation, NotDrawn> {
-        Ok(match kind {
+    pub fn of(kind: &TaskKind) -> Operation {
+        match kind {
             TaskKind::VmStart => Operation::VmStart,
             TaskKind::VmShutdown => Operation::VmShutdown,
             TaskKind::VmStop => Operation::VmStop,
@@ -141,19 +144,16 @@ impl Operation {
             TaskKind::ClusterBalance => Operation::ClusterBalance,
             TaskKind::ClusterShutdown { .. } => Operation::ClusterShutdown,
             TaskKind::ClusterTest => Operation::ClusterTest,
-            TaskKind::Backup(job) if job.work == Work::Open && job.repository.as_str() == REPOSITORY => {
-                return Err(NotDrawn("the first repository is added when the cluster is founded"));
-            }
-            TaskKind::Backup(job) => return Operation::of_backup(&job.work),
-            TaskKind::ImageBuild { .. } => return Err(NotDrawn("simulated guests run no cloud-init")),
-            TaskKind::OsdReplace { .. } => return Err(NotDrawn("the simulated Ceph has no OSDs")),
-        })
+            TaskKind::Backup(job) => Operation::of_backup(&job.work),
+            TaskKind::ImageBuild { .. } => Operation::ImageBuild,
+            TaskKind::OsdReplace { .. } => Operation::OsdReplace,
+        }
     }
 
     /// Like [`Operation::of`], but distinguishes operations with the same `TaskKind`. `world` is the state when the task ended.
-    pub fn of_task(world: &World, task: &Task) -> Result<Operation, NotDrawn> {
+    pub fn of_task(world: &World, task: &Task) -> Operation {
         let is_by_blocks = |vm| world.volumes_of(vm).any(|volume| volume.is_by_blocks());
-        Ok(match (Operation::of(&task.kind)?, world.last_upgrade()) {
+        match (Operation::of(&task.kind), world.last_upgrade()) {
             (Operation::ClusterUpgrade, Some(upgrade)) if upgrade.back => Operation::ClusterUpgradeRollback,
             (Operation::ClusterUpgrade, Some(upgrade)) if upgrade.options.reboot => {
                 Operation::ClusterUpgradeWithReboot
@@ -164,11 +164,11 @@ impl Operation {
                 Operation::VmImportAhead
             }
             (operation, _) => operation,
-        })
+        }
     }
 
-    fn of_backup(work: &Work) -> Result<Operation, NotDrawn> {
-        Ok(match work {
+    fn of_backup(work: &Work) -> Operation {
+        match work {
             Work::Create { plan: None, .. } => Operation::Backup,
             Work::Create { plan: Some(_), .. } => Operation::BackupByPlan,
             Work::Restore { mode, boot, .. } => match (mode, boot) {
@@ -187,12 +187,12 @@ impl Operation {
             Work::SaveCluster => Operation::BackupOfCluster,
             Work::Open => Operation::RepositoryAdd,
             Work::Copy { plan: None, .. } => Operation::RepositoryCopy,
-            Work::Copy { plan: Some(_), .. } => {
-                return Err(NotDrawn("the simulated repositories have no retention"));
-            }
-            Work::ExtendLocks | Work::Undelete => return Err(NotDrawn("no repository is in S3")),
-            Work::RestoreCluster(_) => return Err(NotDrawn("it needs a second cluster, or client networks")),
-        })
+            Work::Copy { plan: Some(_), .. } => Operation::RepositoryCopyByPlan,
+            Work::ExtendLocks => Operation::RepositoryLock,
+            Work::Undelete => Operation::RepositoryUndelete,
+            Work::RestoreCluster(restore) if restore.rehearsal.is_some() => Operation::RestoreRehearsal,
+            Work::RestoreCluster(_) => Operation::RestoreCluster,
+        }
     }
 
     /// Those that have never run to their end.

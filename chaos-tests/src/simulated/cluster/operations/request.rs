@@ -10,6 +10,8 @@ use pvc_proto::v1;
 
 use super::Operation;
 use crate::dice::Dice;
+use crate::simulated::cluster::context::SimContext;
+use crate::simulated::cluster::osds::Osds;
 use crate::simulated::cluster::services::repository::Listed;
 use crate::simulated::net::Place;
 
@@ -24,6 +26,9 @@ pub enum Request {
     /// A coordinator plans these from what the repository has.
     Restore(v1::RestoreBackupRequest),
     TestBackup(v1::TestBackupRequest),
+    RestoreCluster(Box<v1::RestoreFromRepositoryRequest>),
+    /// A coordinator asks Ceph for its host.
+    ReplaceOsd(v1::ReplaceOsdRequest),
     /// The leader asks the hosts for their packages first.
     Upgrade(v1::UpgradeClusterRequest),
     /// A coordinator encrypts its key.
@@ -43,12 +48,18 @@ pub struct Draw<'a> {
     pub world: &'a World,
     /// The request is about this VM, its disks, its backups or its host, if it can be.
     pub vm: &'a Vm,
-    pub backups: &'a [Listed],
+    pub backups: Vec<Listed>,
     /// The images in Ceph that are no volumes.
-    pub images: &'a [String],
+    pub images: Vec<String>,
+    pub osds: &'a Osds,
 }
 
-impl Draw<'_> {
+impl<'a> Draw<'a> {
+    pub fn new(sim: &'a SimContext, dice: &'a Dice, world: &'a World, vm: &'a Vm) -> Draw<'a> {
+        let backups = sim.services.repositories.all();
+        Draw { dice, world, vm, backups, images: sim.storage.contents.image_names(), osds: &sim.osds }
+    }
+
     /// `weight`: how often an operation is chosen, compared with the others.
     pub fn any(&self, weight: impl Fn(Operation) -> usize) -> Option<Request> {
         let lots: Vec<Operation> = Operation::all()
@@ -112,6 +123,8 @@ impl Draw<'_> {
             VolumeRollBack => self.roll_back_volume(),
             VolumeAdopt => self.adopt_volume(),
             VolumeRelease => self.release_volume(),
+            ImageBuild => self.build_image(),
+            OsdReplace => return self.osds.any_replacement(self.dice).map(Request::ReplaceOsd),
             NodeFlush => {
                 self.host().map(|node| Command::FlushNode { node, stop_unmovable: self.dice.per_mille(300) })
             }
@@ -140,7 +153,12 @@ impl Draw<'_> {
             RestoreInPlaceInstantly => return self.restore_in_place(true),
             RestoreDisk => return self.restore_disk(),
             RepositoryAdd => return self.add_mirror(),
-            RepositoryCopy => return self.add_mirror().or_else(|| self.copy_repository()),
+            RestoreCluster => return self.restore_cluster(false),
+            RestoreRehearsal => return self.restore_cluster(true),
+            RepositoryCopy => return self.in_mirror(Work::Copy { from: self.repository()?, plan: None }),
+            RepositoryCopyByPlan => return self.copy_by_plan(),
+            RepositoryLock => return self.in_mirror(Work::ExtendLocks),
+            RepositoryUndelete => return self.in_mirror(Work::Undelete),
             RepositoryVerify => {
                 self.maintain(Work::Verify { daily: false, repair: self.dice.per_mille(500) })
             }

@@ -1,7 +1,7 @@
 //! Stands in for `node::backup` and the program `pvc-backup`. It reads whole disks through the host's drivers, and hands
 //! restored ones to the real agent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pvc_coordinator::services::Sink;
@@ -13,7 +13,8 @@ use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::job_output::Output;
 use pvc_proto::internal::v1::{
-    DiskOrigin, FetchJob, FilePiece, JobInput, JobMark, JobOutput, JobResult, RepositoryAccess, StoreJob,
+    Approval, CopyPlanJob, DiskOrigin, FetchJob, FilePiece, JobInput, JobMark, JobOutput, JobResult,
+    RepositoryAccess, StoreJob,
 };
 use pvc_proto::v1::{BackupDisk, TestVerdict};
 use tonic::{Status, Streaming};
@@ -42,6 +43,14 @@ async fn next(inputs: &mut Streaming<JobInput>) -> Result<Input, Status> {
 
 async fn send(sink: &Sink<JobOutput>, output: Output) -> Result<(), Status> {
     sink.send(JobOutput { output: Some(output) }).await
+}
+
+async fn approval(inputs: &mut Streaming<JobInput>, sink: &Sink<JobOutput>) -> Result<Approval, Status> {
+    send(sink, Output::Written(JobMark {})).await?;
+    match next(inputs).await? {
+        Input::Approval(approval) => Ok(approval),
+        _ => Err(Status::invalid_argument("no approval")),
+    }
 }
 
 fn uid(text: &str) -> Result<Uid, Status> {
@@ -75,7 +84,15 @@ impl BackupHost {
             Work::Store(store) => self.store(repository, store, inputs, &sink).await?,
             Work::Read(id) => self.read_files(repository, &id, &sink).await?,
             Work::Fetch(fetch) => self.fetch(repository, &fetch).await?,
-            Work::Copy(source) => self.copy(repository_of(Some(&source))?, repository).await,
+            Work::Copy(source) => {
+                self.copy(repository_of(Some(&source))?, repository, None).await;
+                done()
+            }
+            Work::CopyPlan(job) => self.copy_by_plan(repository, &job, inputs, &sink).await?,
+            Work::Undelete(_) => {
+                repositories.undelete(&self.sim.storage.contents);
+                done()
+            }
             Work::Remove(id) => {
                 repositories.remove(&self.sim.storage.contents, repository, &id);
                 self.list(repository, &sink).await?
@@ -87,17 +104,13 @@ impl BackupHost {
             }
             Work::Check(check) => self.check(uid(&check.vm_uid)?).await,
             Work::Inventory(_) => done(),
-            Work::Verify(_) | Work::Prune(_) => {
+            Work::Verify(_) | Work::Prune(_) | Work::ExtendLocks(_) => {
                 tokio::time::sleep(WORK_TIME).await;
                 done()
             }
-            Work::Browse(_)
-            | Work::Download(_)
-            | Work::Screenshot(_)
-            | Work::Scan(_)
-            | Work::ExtendLocks(_)
-            | Work::Undelete(_)
-            | Work::CopyPlan(_) => Output::Failure("a simulated host has no such job".to_owned()),
+            Work::Browse(_) | Work::Download(_) | Work::Screenshot(_) | Work::Scan(_) => {
+                Output::Failure("a simulated host has no such job".to_owned())
+            }
         };
         send(&sink, last).await
     }
@@ -158,10 +171,7 @@ impl BackupHost {
                 Err(why) => return Ok(Output::DiskFailure(format!("volume {}: {why}", disk.volume))),
             }
         }
-        send(sink, Output::Written(JobMark {})).await?;
-        let Input::Approval(_) = next(&mut inputs).await? else {
-            return Err(Status::invalid_argument("no approval"));
-        };
+        approval(&mut inputs, sink).await?;
         let started = FieldPath::new("backup").time(backup.time.as_ref()).ok();
         let key = backup
             .subject_uid
@@ -182,11 +192,11 @@ impl BackupHost {
     }
 
     /// Copies one backup after the other, so a job that is interrupted leaves some. A copy has another ID.
-    async fn copy(&self, source: &str, target: &str) -> Output {
+    async fn copy(&self, source: &str, target: &str, plan: Option<&str>) {
         let repositories = &self.sim.services.repositories;
         let is_lacking = |id: &str| repositories.copy_of(target, id).is_none();
         let mut lacking = repositories.list(source);
-        lacking.retain(|backup| is_lacking(&backup.id));
+        lacking.retain(|backup| is_lacking(&backup.id) && plan.is_none_or(|plan| backup.plan == plan));
         for backup in lacking {
             tokio::time::sleep(COPY_TIME).await;
             // Meanwhile it may have been removed, or copied by the job of an earlier leader.
@@ -197,7 +207,31 @@ impl BackupHost {
             let id = repositories.add(&self.sim.storage.contents, copy);
             self.sim.ledger.list_copy(&id, &backup.id);
         }
-        done()
+    }
+
+    /// The retention keeps the last copy of each VM and volume.
+    async fn copy_by_plan(
+        &self,
+        target: &str,
+        job: &CopyPlanJob,
+        mut inputs: Streaming<JobInput>,
+        sink: &Sink<JobOutput>,
+    ) -> Result<Output, Status> {
+        self.copy(repository_of(job.source.as_ref())?, target, Some(&job.plan)).await;
+        let approval = approval(&mut inputs, sink).await?;
+        let repositories = &self.sim.services.repositories;
+        let mut copies = repositories.list(target);
+        copies.retain(|copy| copy.plan == job.plan);
+        let mut subjects = BTreeSet::new();
+        for copy in copies.iter().rev().filter(|copy| !subjects.insert(&copy.subject_uid)) {
+            if !approval.keep.is_empty() && !approval.in_use.contains(&copy.id) {
+                repositories.expire(&self.sim.storage.contents, target, &copy.id);
+            }
+        }
+        if let Some(newest) = copies.pop() {
+            send(sink, Output::Backup(newest)).await?;
+        }
+        Ok(done())
     }
 
     async fn fetch(&self, repository: &str, job: &FetchJob) -> Result<Output, Status> {

@@ -5,15 +5,17 @@ use std::io;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, stream};
 use hyper_util::rt::TokioIo;
+use prost::Message;
 use pvc_coordinator::services::answers;
 use pvc_coordinator::services::hosts::Hosts;
 use pvc_coordinator::status;
 use pvc_model::Name;
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
 use pvc_proto::internal::v1::{
-    HostLayoutOrder, HostLayoutReport, HostMeasureOrder, HostMeasurement, HostSurvey, JobInput, JobOutput,
+    AdoptOsdRequest, AdoptOsdResponse, HostCeph, HostDropOsdRequest, HostMeasureOrder, HostMeasurement,
+    HostOsdResponse, HostSurvey, InspectCephRequest, JobInput, JobOutput,
 };
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, duplex, split};
 use tokio::time::Instant;
@@ -66,24 +68,66 @@ impl Hosts for SimHosts {
     }
 }
 
-/// Simulated hosts have only the methods for backup jobs, for layouts and for the test of their links.
+/// Simulated hosts have only the methods for backup jobs, for layouts, for OSDs and for the test of their links.
 async fn serve(host: BackupHost, request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
-    if request.uri().path().ends_with("/Measure") {
-        let mut grpc = Grpc::new(ProstCodec::<HostMeasurement, HostMeasureOrder>::default());
-        return Ok(grpc.unary(service_fn(measure), request).await);
-    }
-    if request.uri().path().ends_with("/TryLayout") {
-        let method = service_fn(move |order: Request<HostLayoutOrder>| {
-            let report = systems::try_layout(&host.sim, host.daemon.place, order.into_inner());
-            std::future::ready(Ok(Response::new(report)))
-        });
-        return Ok(Grpc::new(ProstCodec::<HostLayoutReport, HostLayoutOrder>::default())
-            .unary(method, request)
-            .await);
-    }
-    if !request.uri().path().ends_with("/RunBackupJob") {
-        return Ok(Status::unimplemented("a simulated host").into_http());
-    }
+    let place = host.daemon.place;
+    let osds = host.sim.osds.clone();
+    Ok(match request.uri().path().rsplit('/').next().unwrap_or_default() {
+        "Measure" => unary(request, measure).await,
+        "TryLayout" => {
+            unary(request, async move |order| Ok(systems::try_layout(&host.sim, place, order))).await
+        }
+        "InspectCeph" => {
+            let inspect = async move |asked: InspectCephRequest| {
+                Ok(HostCeph { disks: osds.inspect(place, &asked.devices).await, ..HostCeph::default() })
+            };
+            unary(request, inspect).await
+        }
+        "MakeOsd" => {
+            let make = async move |order| {
+                // It continues if the caller disconnects.
+                let making = host.daemon.pause.hold(async move { osds.make(place, order).await });
+                let made = tokio::spawn(host.daemon.gone.run_until_cancelled_owned(making)).await;
+                let id = made.ok().flatten().ok_or_else(status::stopping)??;
+                Ok(HostOsdResponse { id })
+            };
+            unary(request, make).await
+        }
+        "AdoptOsd" => {
+            let adopt = async move |asked: AdoptOsdRequest| {
+                osds.adopt(place, &asked.disk.unwrap_or_default()).await.map(|()| AdoptOsdResponse::default())
+            };
+            unary(request, adopt).await
+        }
+        "DropOsd" => {
+            let clear = async move |asked: HostDropOsdRequest| {
+                host.daemon.pause.hold(async move { osds.clear(place, asked.id) }).await;
+                Ok(HostOsdResponse::default())
+            };
+            unary(request, clear).await
+        }
+        "RunBackupJob" => run_backup_job(host, request).await,
+        _ => Status::unimplemented("a simulated host").into_http(),
+    })
+}
+
+async fn unary<Asked, Answer, Work>(
+    request: http::Request<Body>,
+    method: impl FnOnce(Asked) -> Work + Send + 'static,
+) -> http::Response<Body>
+where
+    Asked: Message + Default + 'static,
+    Answer: Message + 'static,
+    Work: Future<Output = Result<Answer, Status>> + Send,
+{
+    let mut method = Some(method);
+    let service = service_fn(move |request: Request<Asked>| {
+        method.take().expect("it is called once")(request.into_inner()).map_ok(Response::new)
+    });
+    Grpc::new(ProstCodec::<Answer, Asked>::default()).unary(service, request).await
+}
+
+async fn run_backup_job(host: BackupHost, request: http::Request<Body>) -> http::Response<Body> {
     let method = service_fn(move |request: Request<Streaming<JobInput>>| {
         let host = host.clone();
         let gone = host.daemon.gone.clone();
@@ -91,13 +135,13 @@ async fn serve(host: BackupHost, request: http::Request<Body>) -> Result<http::R
         let outputs = answers(&gone, move |sink| pause.hold(host.run(request.into_inner(), sink)));
         std::future::ready(Ok(Response::new(outputs)))
     });
-    Ok(Grpc::new(ProstCodec::<JobOutput, JobInput>::default()).streaming(method, request).await)
+    Grpc::new(ProstCodec::<JobOutput, JobInput>::default()).streaming(method, request).await
 }
 
 /// Each host has a bond that loses no message while its port is down.
-async fn measure(_: Request<HostMeasureOrder>) -> Result<Response<HostMeasurement>, Status> {
+async fn measure(_: HostMeasureOrder) -> Result<HostMeasurement, Status> {
     let survey = HostSurvey { bond_ports: vec!["eth0".to_owned()], ..HostSurvey::default() };
-    Ok(Response::new(HostMeasurement { survey: Some(survey), ..HostMeasurement::default() }))
+    Ok(HostMeasurement { survey: Some(survey), ..HostMeasurement::default() })
 }
 
 struct Wire {

@@ -136,6 +136,17 @@ impl Services {
         folder
     }
 
+    pub fn vault(&self) -> Vault {
+        Vault::new(self.state.lock().ca_dir.as_ref().expect("the services are enabled"))
+    }
+
+    /// For the host's console logs and seed disks. None: the services are not enabled.
+    pub fn host_folder(&self, place: Place) -> Option<PathBuf> {
+        let folder = self.state.lock().ca_dir.as_ref()?.join(place.to_string());
+        std::fs::create_dir_all(&folder).expect("a temporary folder");
+        Some(folder)
+    }
+
     pub fn attach_daemon(&self, daemon: DaemonEnd) {
         self.state.lock().daemons.insert(daemon.place, daemon);
     }

@@ -1,4 +1,4 @@
-//! The backup repositories, in memory. They never rot, and keep each backup until it is removed.
+//! The backup repositories, in memory. They never rot, and keep each backup until it is removed or its copy expires.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,18 +6,16 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pvc_node::storage::overlay::{Backing, socket_of};
 use pvc_proto::internal::v1::RepositoryAccess;
-use pvc_proto::v1::{Backup, CreateRepositoryRequest, RepositorySpec};
+use pvc_proto::v1::{Backup, CreateRepositoryRequest, RepositorySpec, S3Credentials};
 
 use crate::simulated::storage::contents::{Contents, Version};
 
 /// The one that a cluster is founded with.
 pub const REPOSITORY: &str = "vault";
-/// The one that users add, and copy the first one into.
+/// The one that users add, and copy the first one into. It is in S3.
 pub const MIRROR: &str = "mirror";
 /// The plan that backs up all VMs into the first one.
 pub const PLAN: &str = "nightly";
-/// Each repository is in a directory of its name there.
-const PARENT: &str = "/mnt/";
 
 #[derive(Clone)]
 pub struct Stored {
@@ -44,20 +42,25 @@ struct State {
     added: u32,
     /// Of all repositories, by ID.
     backups: BTreeMap<String, Stored>,
+    /// S3 keeps their versions.
+    expired: Vec<Stored>,
 }
 
 pub fn create_request(name: &str) -> CreateRepositoryRequest {
+    let secret = || "simulated".to_owned();
+    let parent = if name == MIRROR { "https://s3.invalid" } else { "/mnt" };
     CreateRepositoryRequest {
         name: name.to_owned(),
-        spec: Some(RepositorySpec { location: format!("{PARENT}{name}"), ..Default::default() }),
-        key: "simulated".to_owned(),
+        spec: Some(RepositorySpec { location: format!("{parent}/{name}"), ..Default::default() }),
+        key: secret(),
+        credentials: (name == MIRROR).then(|| S3Credentials { access_key: secret(), secret_key: secret() }),
         ..Default::default()
     }
 }
 
 /// The repository at the location that a job was given.
 pub fn located(access: &RepositoryAccess) -> Option<&str> {
-    access.spec.as_ref()?.location.strip_prefix(PARENT)
+    access.spec.as_ref()?.location.rsplit('/').next()
 }
 
 pub fn repository_id(name: &str) -> String {
@@ -66,6 +69,15 @@ pub fn repository_id(name: &str) -> String {
 
 fn backing(id: &str, disk: usize) -> Backing {
     Backing { socket: socket_of(id), export: format!("disk{disk}") }
+}
+
+impl State {
+    fn insert(&mut self, contents: &Contents, stored: Stored) {
+        for (disk, version) in stored.disks.iter().enumerate() {
+            contents.set_backup_disk(&backing(&stored.backup.id, disk), Some(*version));
+        }
+        self.backups.insert(stored.backup.id.clone(), stored);
+    }
 }
 
 impl Repositories {
@@ -89,11 +101,13 @@ impl Repositories {
         self.0.lock().backups.get(id).filter(|stored| stored.repository == repository).cloned()
     }
 
+    /// It may have expired.
     pub fn copy_of(&self, repository: &str, original: &str) -> Option<Stored> {
         let is_copy = |stored: &&Stored| {
             stored.repository == repository && stored.original.as_deref() == Some(original)
         };
-        self.0.lock().backups.values().find(is_copy).cloned()
+        let state = self.0.lock();
+        state.backups.values().chain(&state.expired).find(is_copy).cloned()
     }
 
     /// Returns its ID.
@@ -101,12 +115,22 @@ impl Repositories {
         let mut state = self.0.lock();
         state.added += 1;
         let id = format!("{:08x}", state.added).repeat(8);
-        for (disk, version) in stored.disks.iter().enumerate() {
-            contents.set_backup_disk(&backing(&id, disk), Some(*version));
-        }
         stored.backup.id.clone_from(&id);
-        state.backups.insert(id.clone(), stored);
+        state.insert(contents, stored);
         id
+    }
+
+    pub fn expire(&self, contents: &Contents, repository: &str, id: &str) {
+        let stored = self.get(repository, id);
+        self.remove(contents, repository, id);
+        self.0.lock().expired.extend(stored);
+    }
+
+    pub fn undelete(&self, contents: &Contents) {
+        let mut state = self.0.lock();
+        for stored in std::mem::take(&mut state.expired) {
+            state.insert(contents, stored);
+        }
     }
 
     pub fn remove(&self, contents: &Contents, repository: &str, id: &str) {

@@ -206,9 +206,7 @@ impl Book {
         if was_over || task.state != TaskState::Succeeded {
             return;
         }
-        if let Ok(operation) = Operation::of_task(after, task) {
-            self.succeeded.count(&operation.to_string());
-        }
+        self.succeeded.count(&Operation::of_task(after, task).to_string());
         let Some(restore @ Work::Restore { replaces, .. }) = work else { return };
         for (name, file) in replaces.iter().zip(task.kind.files()).filter(|_| restore.test().is_none()) {
             let restored = file.volume.as_ref().map(|(_, uid)| *uid);
