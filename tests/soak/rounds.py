@@ -121,6 +121,7 @@ class Round:
         return drawn
 
     def step(self, vm: str, operations: list[Operation], fault: str, node: str) -> None:
+        copies = self.site.copies_of_migrations()
         with ThreadPoolExecutor() as threads:
             started = []
             for operation in operations:
@@ -140,7 +141,8 @@ class Round:
             if enders().get(result.operation.kind, set()).isdisjoint(operation.kind for operation in operations):
                 raise Violation(f"{result.operation.line} has failed without a fault or a higher rank: {result.message}")
         self.site.settle()
-        self.compare(vm, results, fault)
+        # A VM that dies while a flush copies its local disks stays off, because either side may have its last writes.
+        self.compare(vm, results, fault, has_lost_vm=bool(fault and self.site.copies_of_migrations() - copies))
 
     def disturb(self, fault: str, node: str) -> None:
         hosts = self.site.hosts
@@ -156,7 +158,7 @@ class Round:
             hosts.local(f"kill {node} --what {fault}")
             wait_for("the daemon", lambda: fault != "pvcd" or hosts.daemons()[node] not in (None, before))
 
-    def compare(self, vm: str, results: list[Result], fault: str) -> None:
+    def compare(self, vm: str, results: list[Result], fault: str, has_lost_vm: bool = False) -> None:
         self.consoles.listen(sorted(name for name, found in self.site.vms.items() if "placement" in found["status"]))
         seen = State(self.site.observe(), dict(self.state.saved))
         for result in (result for result in results if result.operation.saves):
@@ -164,7 +166,7 @@ class Round:
         certain = [result.operation.effect for result in results if not result.code]
         possible = [result.operation.effect for result in results if result.has_failed]
         # An interrupted restart, or a rollback with its start, may end with the VM off.
-        compare = partial(differences, seen, compares_power=not possible)
+        compare = partial(differences, seen, compares_power=not possible and not has_lost_vm)
         candidates = [(list(compare(expected)), expected) for expected in outcomes(self.state, certain, possible)]
         if not candidates:
             raise Violation("these operations can't both have succeeded")

@@ -104,6 +104,9 @@ class Site:
                 stored_as = snapshot["storedAs"] or snapshot["name"]
                 yield snapshot["name"], {serial: self.read(volume, stored_as) for serial, volume in parts.items()}
 
+    def copies_of_migrations(self) -> set[str]:
+        return {name for name in self.volumes if name.startswith("moving-")}
+
     def observe(self) -> dict[str, Vm]:
         return {
             name: Vm(vm["desired"] == "POWER_ON", self.disks(vm, self.volumes), dict(self.snapshots(name))) for name, vm in self.vms.items()
