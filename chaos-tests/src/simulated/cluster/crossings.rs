@@ -177,6 +177,10 @@ impl Round<'_> {
             || has_shut_host_down && task.kind.power().is_some() && says("the leader has changed")
             || has_cancelled_shutdown
                 && GUEST_HAS_ENDED.into_iter().any(says)
+            // A host that is powered off outside a maintenance counts as dead.
+            || matches!(task.kind, TaskKind::NodeReady { .. })
+                && says("it was fenced")
+                && task.subject.name().is_some_and(was_cut)
             // A change of power does not wait for a node's turn.
             || takes_turns
                 && says("it is not reachable")
