@@ -133,6 +133,20 @@ impl World {
         names.filter_map(|name| self.volumes.get(name)).filter(|volume| volume.spec.node.is_some())
     }
 
+    /// The node of a local volume, if it is fenced or has been removed. Work on the volume may then wait for ever.
+    pub(crate) fn lost_holder<'v>(&self, volume: &'v Volume) -> Option<&'v Name> {
+        volume.spec.node.as_ref().filter(|node| self.nodes.get(*node).is_none_or(|node| node.is_fenced()))
+    }
+
+    /// What the volume's pending work waits for. Empty: nothing.
+    pub(crate) fn delay_of(&self, volume: &Volume) -> String {
+        let lost = self.lost_holder(volume);
+        lost.map_or_else(
+            || volume.delay(),
+            |node| format!("waits for node {node}, which has volume {}", volume.meta.name),
+        )
+    }
+
     /// The node of a local volume, and that of the copy with which it moves to a local pool.
     pub(crate) fn nodes_of_data<'w>(&'w self, volume: &'w Volume) -> impl Iterator<Item = &'w Name> {
         let task = volume.status.task.as_ref().and_then(|task| self.tasks.get(task));
@@ -186,6 +200,7 @@ pub enum HoldBack {
 }
 
 const ONLY_LIVE: &str = "only a live migration copies it";
+const NOT_RELEASED: &str = "the guest has not released it";
 
 /// None: the VM's local volumes are on this node, or a live migration can copy them there.
 pub fn holds_back(world: &World, vm: &Vm, node: &Name) -> Option<HoldBack> {
@@ -209,23 +224,37 @@ pub fn holds_back(world: &World, vm: &Vm, node: &Name) -> Option<HoldBack> {
 }
 
 fn stays_for_good(world: &World, vm: &Vm, volume: &Volume) -> Option<&'static str> {
-    let cannot_start = vm.current_observation().is_some_and(|seen| {
+    let seen = vm.current_observation();
+    let cannot_start = seen.is_some_and(|seen| {
         matches!(seen.phase, ObservedPhase::Pending | ObservedPhase::Backoff | ObservedPhase::Failed)
     });
     let disk = vm.spec.disks.iter().find(|disk| disk.volume == volume.meta.name);
-    let is_running = |task: Name| world.tasks.get(&task).is_some_and(|task| !task.is_over());
-    let is_kept = |snapshot: &VolumeSnapshot| !snapshot.deleting && !snapshot.owner().is_some_and(is_running);
+    let is_hot_plugged =
+        || world.running_tasks_of(vm.uid()).any(|task| task.kind.attaches(&volume.meta.name));
     if vm.spec.migration_method != MigrationMethod::Live || cannot_start && vm.task.is_none() {
         Some(ONLY_LIVE)
     } else if disk.is_some_and(|disk| disk.cdrom || disk.read_only) {
         Some("CDs and read-only disks are not copied")
     } else if disk.is_none() {
-        Some("the guest has not released it")
-    } else if volume.has_work() && !volume.status.reason.is_empty() {
+        seen.is_some_and(|seen| !seen.reason.is_empty()).then_some(NOT_RELEASED)
+    } else if volume.has_work() && !volume.status.reason.is_empty() && !is_hot_plugged() {
         Some("a change of it keeps failing")
     } else {
+        let is_kept = |snapshot| is_kept(world, volume, snapshot);
         volume.status.snapshots.iter().any(is_kept).then_some("its snapshots can't be copied")
     }
+}
+
+/// Whether the snapshot of a local volume stays until a user removes it.
+fn is_kept(world: &World, volume: &Volume, snapshot: &VolumeSnapshot) -> bool {
+    let running = |task: &Name| world.tasks.get(task).filter(|task| !task.is_over());
+    let is_being_taken = volume.status.task.as_ref().and_then(running).is_some_and(|task| {
+        matches!(&task.kind, TaskKind::VmSnapshotCreate { snapshot: taken } | TaskKind::VolumeSnapshotCreate { snapshot: taken }
+            if *taken == snapshot.name)
+    });
+    let holder = volume.spec.node.as_ref().and_then(|node| world.nodes.get(node));
+    let gets_cancelled = is_being_taken && holder.is_some_and(|node| node.status.leaving.is_some());
+    !snapshot.deleting && !gets_cancelled && snapshot.owner().as_ref().and_then(running).is_none()
 }
 
 fn stays_for_now(vm: &Vm, volume: &Volume) -> Option<&'static str> {
@@ -233,6 +262,8 @@ fn stays_for_now(vm: &Vm, volume: &Volume) -> Option<&'static str> {
         vm.should_run() && vm.current_observation().is_some_and(|seen| seen.phase == ObservedPhase::Running);
     if !runs {
         Some(ONLY_LIVE)
+    } else if vm.spec.disks.iter().all(|disk| disk.volume != volume.meta.name) {
+        Some(NOT_RELEASED)
     } else if volume.has_work() || volume.status.task.is_some() {
         Some("it is being changed")
     } else {

@@ -147,6 +147,7 @@ fn answer_to_power_off(task: &Task) -> Answer {
         TaskKind::VmRollBackAndStart { .. } if is_starting || task.stage == 0 => Answer::Supersede,
         TaskKind::VmClone { .. } if is_starting => Answer::Supersede,
         TaskKind::VmClone { .. }
+        | TaskKind::VmAttach { .. }
         | TaskKind::VmSnapshotCreate { .. }
         | TaskKind::VolumeSnapshotCreate { .. }
         | TaskKind::VolumeMove { .. } => Answer::Cancel,

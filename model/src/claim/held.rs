@@ -85,8 +85,11 @@ pub fn of_task(world: &World, task: &Task) -> Vec<Claim> {
             let starting = vm.filter(|vm| vm.should_run() && !vm.has_guest());
             starting.map(|vm| Yielding.vm(vm.uid(), Power)).into_iter().collect()
         }
-        // Its guest may migrate or restart meanwhile, without the disk.
-        TaskKind::VmAttach { .. } => Vec::new(),
+        // Its guest may migrate or restart meanwhile, without the disk. But a local volume would have to come along.
+        TaskKind::VmAttach { volume } => {
+            let local = world.volumes.get(volume).filter(|volume| volume.spec.node.is_some());
+            local.map(|_| Yielding.volume(volume, Location)).into_iter().collect()
+        }
         TaskKind::NodeFlush { .. } | TaskKind::NodeShutdown { .. } | TaskKind::NodeReady { .. } => {
             node(NodePart::Maintenance)
         }
@@ -138,11 +141,11 @@ pub fn of_work(world: &World, volume: &Volume) -> Vec<Claim> {
     if status.roll_back.as_ref().is_some_and(|asked| asked.phase == RollBackPhase::Asked) {
         claims.push(Exclusive.volume(name, Content));
     }
-    // No live migration during a resize: the target's QEMU would not notify the guest of the new size.
+    // No live migration during a resize: the target's QEMU would not notify the guest of the new size. Nor does one that moves a disk.
     // A failing resize is retried without end, so it must not block migrations.
     if status.size_bytes < volume.spec.size_bytes && status.reason.is_empty() {
         let users = world.users_of_volume(name).filter_map(|user| world.vms.get(user));
-        claims.extend(users.map(|user| Shared.vm(user.uid(), Place)));
+        claims.extend(users.flat_map(|user| [Place, Qemu].map(|part| Shared.vm(user.uid(), part))));
     }
     claims
 }

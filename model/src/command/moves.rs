@@ -6,11 +6,12 @@ use super::draft::Draft;
 use super::pacing::{Slots, Tries};
 use super::placement::{place_on, remember_home, settle_home};
 use super::relocate::begin;
+use crate::backup::Work;
 use crate::claim::{self, Mode, Rank, VmPart};
 use crate::fence::may_run_on;
 use crate::name::Name;
 use crate::node::Node;
-use crate::plan::{self, Drain};
+use crate::plan::{self, Drain, Obstacle, Table};
 use crate::task::{Task, TaskKind};
 use crate::time::Timestamp;
 use crate::vm::{MigrationMethod, ObservedPhase, Power, Vm};
@@ -101,6 +102,9 @@ impl Moves {
         if plan::may_regain_room(world, now) {
             return self.busy.extend(stuck);
         }
+        let may_come_free = |(vm, _): &(Name, String)| plan::may_come_free(world, &world.vms[vm], now);
+        let (passing, stuck): (Vec<_>, Vec<_>) = stuck.into_iter().partition(may_come_free);
+        self.busy.extend(passing);
         self.held.retain(|(vm, _)| !(is_given_up(world, task, vm) && stop(vm)));
         self.held.extend(stuck.into_iter().filter(|(vm, _)| !stop(vm)));
     }
@@ -146,10 +150,30 @@ pub(super) fn start_moves(
                 slots.take(&from, to);
                 moves.begun += 1;
             }
-            Err(refused) => moves.held.push((vm_name.clone(), refused.detail)),
+            Err(refused) => {
+                if rank == Rank::Evacuation && lacks_room(&draft.world, &vm, to) {
+                    cancel_restore_tests(draft, to);
+                }
+                moves.held.push((vm_name.clone(), refused.detail));
+            }
         }
     }
     moves
+}
+
+fn lacks_room(world: &World, vm: &Vm, node: &Name) -> bool {
+    matches!(Table::of(world).obstacle(vm, node), Some(Obstacle::Memory { .. } | Obstacle::Vcpus { .. }))
+}
+
+/// Their VMs have room that the plan counts on.
+fn cancel_restore_tests(draft: &mut Draft<'_>, node: &Name) {
+    let world = draft.world.clone();
+    for (task, _) in world.backup_tasks().filter(|(_, job)| job.work.test().is_some()) {
+        let is_there = world.vm_by_uid(task.subject.uid()).is_some_and(|vm| vm.runs_on() == Some(node));
+        if is_there && task.stage < Work::CLEANUP_STAGE {
+            draft.interrupt(&task.meta.name, SHUTDOWN);
+        }
+    }
 }
 
 /// How the VM can be moved in its present state. None: it can't be moved now, but perhaps soon.

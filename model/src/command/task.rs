@@ -72,15 +72,15 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         | TaskKind::VolumeMove { .. }
         | TaskKind::VolumeSnapshotCreate { .. }
         | TaskKind::VmSnapshotCreate { .. } => true,
-        TaskKind::VmRestart
-        | TaskKind::VmDelete
-        | TaskKind::VolumeResize
-        | TaskKind::VolumeDelete
-        | TaskKind::VolumeRelease
+        // They would keep a restore from replacing the volume.
+        TaskKind::VolumeResize
         | TaskKind::VolumeSnapshotDelete { .. }
         | TaskKind::VolumeRollBack { .. }
         | TaskKind::VmSnapshotDelete { .. }
-        | TaskKind::VmRollBack { .. } => false,
+        | TaskKind::VmRollBack { .. } => {
+            world.volumes_of_task(name).any(|volume| world.lost_holder(volume).is_some())
+        }
+        TaskKind::VmRestart | TaskKind::VmDelete | TaskKind::VolumeDelete | TaskKind::VolumeRelease => false,
     };
     if !cancellable {
         let detail = format!("{} can't be cancelled", old.title());

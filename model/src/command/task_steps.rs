@@ -197,6 +197,9 @@ fn volume_task(draft: &mut Draft<'_>, task: &Task, volume: Option<&Volume>) {
     if done {
         return draft.end_task(name, TaskState::Succeeded, "");
     }
+    if task.cancel_requested && task.kind == TaskKind::VolumeResize {
+        return draft.end_task(name, TaskState::Cancelled, "it still grows if its node comes back");
+    }
     let is_unused = draft.world.volume_user(&volume.meta.name).is_none();
     if task.cancel_requested && status.phase == VolumePhase::Creating && is_unused {
         let mut volume = to_be_deleted(&draft.world, volume);
@@ -204,5 +207,5 @@ fn volume_task(draft: &mut Draft<'_>, task: &Task, volume: Option<&Volume>) {
         draft.put_volume(volume);
         return draft.end_task(name, TaskState::Cancelled, "the volume is deleted");
     }
-    draft.set_stage(name, 0, &volume.delay());
+    draft.set_stage(name, 0, &draft.world.delay_of(volume));
 }

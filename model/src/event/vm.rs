@@ -22,9 +22,10 @@ pub(super) fn events(world: &World, old: Option<&Vm>, new: &Vm) -> Vec<Said> {
     if new.deleting && !old.deleting {
         events.push(said("settings", "it is being removed"));
     }
-    events.extend(power(old, new));
+    let name_task = |event: Said| Said { text: event.text + &for_task(world, old, new), ..event };
+    events.extend(power(world, old, new).map(name_task));
     events.extend(migration(old, new));
-    events.extend(placement(world, Some(old), new));
+    events.extend(placement(world, Some(old), new).map(name_task));
     if let (None, Some(waits)) = (&old.waits, &new.waits) {
         events.push(said("placement", format!("it waits{}", because(&waits.reason))));
     }
@@ -49,7 +50,13 @@ pub(super) fn ended_with_host(before: &World, node: &Node) -> Vec<ObjectEvents> 
         .collect()
 }
 
-fn power(old: &Vm, new: &Vm) -> Option<Said> {
+/// A later step of a task is decided by a node or the leader, so its event must say who has asked.
+fn for_task(world: &World, old: &Vm, new: &Vm) -> String {
+    let task = new.task.as_ref().filter(|_| old.task == new.task).and_then(|task| world.tasks.get(task));
+    task.map(|task| format!(", for {} of {}", task.label(), task.actor)).unwrap_or_default()
+}
+
+fn power(world: &World, old: &Vm, new: &Vm) -> Option<Said> {
     if old.desired != new.desired {
         let text = match new.desired {
             Power::On => "start requested",
@@ -58,8 +65,13 @@ fn power(old: &Vm, new: &Vm) -> Option<Said> {
         };
         return Some(said("power", text));
     }
-    if new.release && !old.release && new.task.is_none() && !new.is_proven_off() {
-        return Some(said("power", "shutdown requested, because its node is being emptied or shut down"));
+    if new.release && !old.release && !new.is_proven_off() {
+        let Some(task) = &new.task else {
+            return Some(said("power", "shutdown requested, because its node is being emptied or shut down"));
+        };
+        if let Some(to) = world.tasks.get(task).and_then(|task| task.kind.target()) {
+            return Some(said("power", format!("shutdown requested, for its migration to {to}")));
+        }
     }
     let stays =
         old.placement.as_ref().map(|place| &place.node) == new.placement.as_ref().map(|place| &place.node);

@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 use crate::vm::{MigrationMethod, Power, Vm, why_held, why_unfound};
 use crate::world::World;
 
-/// No VM is shut down for lack of a node while one has had trouble for less than this.
+/// No VM is shut down as unmovable for trouble that has lasted less than this.
 const RECOVERY_TIMEOUT_SECONDS: u64 = 60;
 
 /// A plan for emptying a node.
@@ -50,18 +50,42 @@ pub fn drain(world: &World, node: &Name) -> Drain {
             table.send(vm, &migration.to);
         }
     }
-    plan.waiting.extend(moving.iter().filter_map(|vm| Some((vm.meta.name.clone(), why_pinned(world, vm)?))));
+    let pinned =
+        Vec::from_iter(moving.iter().filter_map(|vm| Some((vm.meta.name.clone(), why_pinned(world, vm)?))));
     table.failed_targets.extend(moving.iter().filter_map(|vm| Some((vm.uid(), failed_targets(world, vm)?))));
     let moving = moving.into_iter().filter(|vm| why_pinned(world, vm).is_none());
     // The plan is made again after each move. VMs that must follow one have no other node, so they come first.
     let (following, free): (Vec<&Vm>, Vec<&Vm>) = moving.partition(|vm| table.must_follow(vm));
     seat_all(&mut table, following, &mut plan);
     seat_all(&mut table, free, &mut plan);
+    if !plan.waiting.is_empty() {
+        vacate_passing(world, &mut table, &leaving);
+        let mut later = Plan::default();
+        let waiting = plan.waiting.iter().filter_map(|(vm, _)| world.vms.get(vm)).map(AsRef::as_ref);
+        seat_all(&mut table, waiting.collect(), &mut later);
+        let stuck = BTreeSet::from_iter(later.waiting.iter().map(|(vm, _)| vm));
+        plan.waiting.retain(|(vm, _)| stuck.contains(vm));
+        plan.moves.extend(later.moves);
+    }
+    plan.waiting.splice(..0, pinned);
     table.is_patient = false;
     let here = |vm: &Name| world.vms.get(vm).is_some_and(|vm| vm.placed_on(node));
     plan.moves.retain(|(vm, _)| here(vm));
     plan.waiting.retain(|(vm, _)| here(vm));
     Drain { moves: plan.moves, stuck: plan.waiting, off: off(world, node, &table) }
+}
+
+/// Frees the room that tasks will free by themselves: of temporary VMs, and of those that shut down or migrate.
+fn vacate_passing(world: &World, table: &mut Table<'_>, leaving: &BTreeSet<Name>) {
+    let subjects = BTreeSet::from_iter(world.running_tasks().map(|task| task.subject.uid()));
+    let busy = subjects.into_iter().filter_map(|uid| world.vm_by_uid(uid));
+    for vm in busy.filter(|vm| vm.runs_on().is_some_and(|node| !leaving.contains(node))) {
+        if vm.desired != Power::On || world.is_temporary_vm(vm) {
+            table.vacate(vm);
+        } else if let Some(migration) = &vm.migration {
+            table.send(vm, &migration.to);
+        }
+    }
 }
 
 /// The targets of the VM's moves that have failed since its node's running task began. None: there are none.
@@ -92,6 +116,15 @@ fn off(world: &World, node: &Name, table: &Table<'_>) -> Vec<(Name, Name)> {
 /// Whether the VMs that are stuck may fit in a moment.
 pub fn may_regain_room(world: &World, now: Timestamp) -> bool {
     world.nodes.values().any(|node| may_recover(node, now))
+}
+
+/// Whether a local volume has held the VM for only a moment: its guest may yet release it, or work on it may yet succeed.
+pub fn may_come_free(world: &World, vm: &Vm, now: Timestamp) -> bool {
+    let is_recent = |changed: Timestamp| !changed.is_older_than(RECOVERY_TIMEOUT_SECONDS, now);
+    world.local_volumes(vm).any(|volume| {
+        let is_leaving = vm.leaving_disks.iter().any(|disk| disk.volume == volume.meta.name);
+        is_leaving && is_recent(vm.meta.updated) || volume.has_work() && is_recent(volume.meta.updated)
+    })
 }
 
 /// Whether a node takes no VMs because of trouble that has just begun, such as a restart of its daemons.

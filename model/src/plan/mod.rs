@@ -16,7 +16,7 @@ mod table;
 
 pub use balance::{Gain, Step, balance, is_balance_due, may_move};
 pub use contradiction::{contradiction, contradiction_about};
-pub use drain::{Drain, drain, is_released, may_regain_room, returning};
+pub use drain::{Drain, drain, is_released, may_come_free, may_regain_room, returning};
 pub use fit::{Fit, PlannedMigration, Shortfall, fit};
 pub use reason::{NoPlace, Obstacle};
 pub use recover::{Plan, recover};

@@ -140,12 +140,17 @@ impl<'w> Table<'w> {
     pub fn send(&mut self, vm: &Vm, node: &Name) {
         let Some(to) = self.room(node) else { return };
         let from = self.seats(vm);
-        for room in from.into_iter().flatten() {
-            self.count(room, vm, Usage::minus);
-        }
+        self.vacate(vm);
         self.count(to, vm, Usage::plus);
         self.rules.reseat(vm, from.map(|room| Some(self.rooms[room?].name)), node);
         self.sent.insert(vm.meta.uid, to);
+    }
+
+    /// No longer counts the resources of `vm`.
+    pub(super) fn vacate(&mut self, vm: &Vm) {
+        for room in self.seats(vm).into_iter().flatten() {
+            self.count(room, vm, Usage::minus);
+        }
     }
 
     /// The resources that are in use on a node now.

@@ -159,7 +159,7 @@ pub(in crate::command) fn release(
     require_rolled_back(world, old)?;
     let mut volume = to_be_deleted(world, old);
     volume.status.adopted.iter_mut().for_each(|adopted| adopted.keeps_image = true);
-    with_work(world, volume, format!("release {subject}"), TaskKind::VolumeRelease, context)
+    with_work(Draft::new(world, format!("release {subject}"), context), volume, TaskKind::VolumeRelease)
 }
 
 pub(in crate::command) fn release_step(draft: &mut Draft<'_>, task: &Task, volume: Option<&Volume>) {

@@ -230,6 +230,11 @@ fn asked(
             require_ready(old)?;
             refuse_image(old)?;
             refuse_temporary(world, old, snapshot)?;
+            if let Some(node) = world.lost_holder(old) {
+                let detail = format!("it is on node {node}, which is fenced or has been removed");
+                return Err(Rejection::precondition("node-reachable", subject, detail)
+                    .help("wait for the node, or restore a backup: pvc backup restore --replace"));
+            }
             require_quiet(world, old)?;
             let state_of = found.state_of.filter(|uid| vm.is_some_and(|vm| vm.uid() == *uid));
             let phase = RollBackPhase::Asked;
@@ -254,10 +259,10 @@ enum Progress {
     Waits(String),
 }
 
-fn progress(volume: &Volume, act: Act, snapshot: &Name) -> Progress {
+fn progress(world: &World, volume: &Volume, act: Act, snapshot: &Name) -> Progress {
     let status = &volume.status;
     let found = status.snapshots.iter().find(|one| one.name == *snapshot);
-    let waits = || Progress::Waits(volume.delay());
+    let waits = || Progress::Waits(world.delay_of(volume));
     match (act, found) {
         (Act::Take, found) if found.is_none_or(|found| found.deleting) => {
             Progress::Failed(status.reason.clone())
@@ -296,14 +301,21 @@ pub(in crate::command) fn advance(
     snapshot: &Name,
 ) -> Option<(TaskState, String)> {
     let name = &task.meta.name;
+    let world = draft.world.clone();
+    let is_given_up = |volume: &Volume| task.cancel_requested && world.lost_holder(volume).is_some();
+    for volume in world.volumes_of_task(name).filter(|volume| act == Act::RollBack && is_given_up(volume)) {
+        super::worker::change(draft, volume, give_up_roll_back);
+    }
     let volumes = volumes_of_task(&draft.world, name);
     let mut failure = volumes.is_empty().then(|| "the volume is gone".to_owned());
     let mut cancelled = false;
     for volume in &volumes {
-        match progress(volume, act, snapshot) {
+        match progress(&world, volume, act, snapshot) {
             Progress::Done => {}
             Progress::Failed(why) => failure = failure.or(Some(why)),
-            Progress::Waits(_) if task.cancel_requested && act == Act::Take => cancelled = true,
+            Progress::Waits(_) if task.cancel_requested && act == Act::Take || is_given_up(volume) => {
+                cancelled = true
+            }
             Progress::Waits(why) => {
                 draft.set_stage(name, task.stage, &why);
                 return None;
@@ -333,6 +345,9 @@ pub(in crate::command) fn advance(
     }
     Some(match failure {
         Some(why) => (TaskState::Failed, why),
+        None if cancelled && act == Act::Delete => {
+            (TaskState::Cancelled, "it is still deleted if its node comes back".to_owned())
+        }
         None if cancelled => (TaskState::Cancelled, "what was copied is deleted".to_owned()),
         None => (TaskState::Succeeded, String::new()),
     })
@@ -362,6 +377,10 @@ pub(in crate::command) fn withdraw_requests(volume: &mut Volume) {
         snapshot.ready = true;
         snapshot.of_running = None;
     }
+    give_up_roll_back(volume);
+}
+
+fn give_up_roll_back(volume: &mut Volume) {
     if let Some(asked) = volume.status.roll_back.as_mut().filter(|one| one.phase == RollBackPhase::Asked) {
         asked.phase = RollBackPhase::Failed;
         "it is not known whether its rollback was completed".clone_into(&mut volume.status.reason);

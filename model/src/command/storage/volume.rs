@@ -10,7 +10,8 @@ use super::volume_checks::{
 use super::worker::give_worker;
 use crate::Revision;
 use crate::change::{Changes, Collection, ObjectKey};
-use crate::claim::{Mode, VolumePart};
+use crate::claim::{Mode, VmPart, VolumePart};
+use crate::command::backup::view::take_view;
 use crate::command::draft::{Draft, check_revision};
 use crate::command::unconfirmed::refuse_held;
 use crate::context::Context;
@@ -171,7 +172,12 @@ pub(in crate::command) fn resize(
     volume.spec.size_bytes = size_bytes;
     // That of an earlier failure would count as a failure of this resize.
     volume.status.reason.clear();
-    with_work(world, volume, format!("resize {subject}"), TaskKind::VolumeResize, context)
+    let mut draft = Draft::new(world, format!("resize {subject}"), context);
+    // QEMU closes the views of all disks to resize one.
+    for user in world.users_of_volume(name).filter_map(|user| world.vms.get(user)) {
+        take_view(&mut draft, user.uid(), &format!("the resize of volume {name}"))?;
+    }
+    with_work(draft, volume, TaskKind::VolumeResize)
 }
 
 pub(in crate::command) fn update(
@@ -227,6 +233,10 @@ pub(in crate::command) fn rename(
         let detail = format!("vm/{} may name it in its own XML", user.meta.name);
         return Err(Rejection::precondition("volume-not-in-xml", subject, detail));
     }
+    // Backups and exports know a VM's disks by their names. Those without a snapshot give way.
+    if old.status.snapshots.iter().any(|snapshot| snapshot.owner().is_some()) {
+        draft.require(&Vec::from_iter(users.iter().map(|vm| Mode::Exclusive.vm(vm.uid(), VmPart::Disks))))?;
+    }
     let mut volume = Volume::clone(old);
     volume.meta.name = new_name.clone();
     draft.delete(Collection::Volumes, name);
@@ -281,7 +291,7 @@ pub(in crate::command) fn delete(
     }
     refuse_held(world, old, None)?;
     let volume = to_be_deleted(world, old);
-    with_work(world, volume, format!("delete {subject}"), TaskKind::VolumeDelete, context)
+    with_work(Draft::new(world, format!("delete {subject}"), context), volume, TaskKind::VolumeDelete)
 }
 
 /// With it goes what the firmware of VMs remembered that are no more, or are removed with it.
@@ -313,14 +323,7 @@ pub(in crate::command) fn note_firmware(draft: &mut Draft<'_>, vm: Uid, first_di
     }
 }
 
-pub(super) fn with_work(
-    world: &World,
-    volume: Volume,
-    summary: String,
-    kind: TaskKind,
-    context: &mut Context,
-) -> Result<Changes, Rejection> {
-    let mut draft = Draft::new(world, summary, context);
+pub(super) fn with_work(mut draft: Draft<'_>, volume: Volume, kind: TaskKind) -> Result<Changes, Rejection> {
     draft.require_for_work(&volume, None)?;
     let name = volume.meta.name.clone();
     draft.put_volume(volume);

@@ -105,12 +105,20 @@ pub(in crate::command) fn check_size(subject: &str, size_bytes: u64) -> Result<(
 }
 
 pub(in crate::command) fn refuse_taken(world: &World, name: &Name) -> Result<(), Rejection> {
-    if !world.volumes.contains_key(name) {
-        return Ok(());
+    let taken = |detail: &str| {
+        Rejection::new(RejectionKind::AlreadyExists, "name-taken", format!("volume/{name}"), detail)
+    };
+    if world.volumes.contains_key(name) {
+        return Err(taken("a volume of that name exists").help("see `pvc storage volume list`"));
     }
-    let (subject, detail) = (format!("volume/{name}"), "a volume of that name exists");
-    Err(Rejection::new(RejectionKind::AlreadyExists, "name-taken", subject, detail)
-        .help("see `pvc storage volume list`"))
+    // A VM knows its disks by their names, so its removal would take the new volume too.
+    match world.users_of_volume(name).filter_map(|user| world.vms.get(user)).find(|vm| vm.deleting) {
+        Some(vm) => {
+            Err(taken(&format!("{} has had a disk of that name, and is being removed", vm.subject()))
+                .help("try again when the removal has ended: pvc task list"))
+        }
+        None => Ok(()),
+    }
 }
 
 /// The name of the temporary snapshot of a task that clones, exports or backs up a VM.

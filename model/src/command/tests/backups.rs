@@ -18,7 +18,13 @@ pub(super) fn end(task: &Name, outcome: BackupOutcome) -> Command {
 }
 
 pub(super) fn with_repository() -> Cluster {
-    let (mut c, secrets) = (with_vm(), Sealed::default);
+    let mut c = with_vm();
+    add_repository(&mut c);
+    c
+}
+
+pub(super) fn add_repository(c: &mut Cluster) {
+    let secrets = Sealed::default;
     let spec = RepositorySpec { location: "/mnt/vault".into(), ..RepositorySpec::default() };
     let create = BackupCommand::CreateRepository {
         name: name("vault"),
@@ -27,11 +33,10 @@ pub(super) fn with_repository() -> Cluster {
         key_saved: true,
         then: Work::Open,
     };
-    let task = begin(&mut c, create.into());
+    let task = begin(c, create.into());
     assert_eq!(c.rule(back_up()), "repository-open");
     c.ok(BackupCommand::Opened { task: task.clone(), id: "ab".into(), secrets: secrets() }.into());
     c.ok(end(&task, BackupOutcome::Done(String::new())));
-    c
 }
 
 pub(super) fn back_up() -> Command {

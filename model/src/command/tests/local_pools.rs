@@ -242,7 +242,7 @@ fn a_vm_can_be_removed_whose_host_has_died_in_a_rollback_with_a_start() {
     c.ok(FenceNode { name: name("hv1"), confirmed_off: true, force: false });
     assert_eq!(c.rule(remove()), "vm-busy");
     c.ok(CancelTask { name: task });
-    assert_eq!(c.rule(StartVm { name: name("a"), node: None }), "disk-not-copied");
+    assert_eq!(c.rule(StartVm { name: name("a"), node: None }), "roll-back-complete");
     c.ok(remove());
 }
 

@@ -95,3 +95,24 @@ fn a_backup_does_not_wait_for_a_view_that_has_died_with_its_host() {
     c.ok(AdvanceTask { name: backup.clone() });
     assert_eq!(c.world.tasks[&backup].message, "node hv1 was fenced during the backup");
 }
+
+#[test]
+fn a_rename_or_a_resize_of_a_disk_is_refused_during_a_users_backup() {
+    let mut c = with_plan();
+    let backup = reading(&mut c, back_up());
+    let volume = c.vm("a").spec.disks[0].volume.clone();
+    let rename = RenameVolume { name: volume.clone(), new_name: name("other"), expected_revision: 0 };
+    for change in [rename, ResizeVolume { name: volume, size_bytes: 1 << 30, expected_revision: 0 }] {
+        let refusal = c.run(change).unwrap_err();
+        assert!(refusal.rule == "vm-busy" && refusal.detail.contains(backup.as_str()), "{refusal}");
+    }
+}
+
+#[test]
+fn a_resize_cancels_a_plans_backup_and_is_named() {
+    let mut c = with_plan();
+    let backup = reading(&mut c, planned_backup());
+    let volume = c.vm("a").spec.disks[0].volume.clone();
+    c.ok(ResizeVolume { name: volume, size_bytes: 1 << 30, expected_revision: 0 });
+    assert_interrupted(&mut c, &backup, "the resize of volume");
+}

@@ -1,6 +1,6 @@
 //! Flushes and shutdowns that meet other operations.
 
-use super::{add_disk, changed, flush, host_dies, running, take_snapshot, worker_reports};
+use super::{add_disk, changed, flush, guest_keeps_disk, host_dies, running, take_snapshot, worker_reports};
 use crate::command::Command::*;
 use crate::command::tests::backups::{back_up, with_repository};
 use crate::command::tests::saved_vms::{MIB, begin, settle};
@@ -63,6 +63,7 @@ fn a_flush_does_not_wait_for_what_may_never_end() {
         let task = add_disk(c, disk("data", MIB));
         settle(c, &task);
         c.ok(changed(c, |spec| spec.disks.truncate(1)));
+        guest_keeps_disk(c);
     };
     let states: [fn(&mut Cluster); 3] =
         [snapshot_named_like_a_tasks, failing_deletion, disk_that_the_guest_keeps];

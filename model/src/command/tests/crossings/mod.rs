@@ -4,6 +4,7 @@ mod backups;
 mod flushes;
 mod rights;
 mod snapshots;
+mod unmovable;
 mod volumes;
 
 use crate::backup::Boot;
@@ -51,6 +52,12 @@ fn worker_reports(c: &mut Cluster, volume: &str, change: impl FnOnce(&mut Volume
     let volumes = vec![VolumeReport { name: name(volume), uid: old.meta.uid, status, deleted: false }];
     let node = old.status.worker.clone().unwrap();
     c.ok(Report { node, session: 1, vms: vec![], volumes, facts: None });
+}
+
+fn guest_keeps_disk(c: &mut Cluster) {
+    let mut vm = c.vm("a");
+    vm.observed.as_mut().unwrap().reason = "its operating system has not released the disk data yet".into();
+    c.put(crate::Object::Vm(vm));
 }
 
 fn take_snapshot() -> Command {

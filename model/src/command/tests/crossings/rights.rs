@@ -9,7 +9,7 @@ use crate::command::{BackupCommand, BackupOutcome, RestoredVm};
 use crate::network::Attachment;
 use crate::task::TaskState::{Failed, Running};
 use crate::testing::{Cluster, name, spec};
-use crate::vm::{Nic, ObservedPhase, VmSpec};
+use crate::vm::{MigrationMethod, Nic, ObservedPhase, VmSpec};
 
 fn host_nic() -> Nic {
     Nic { mac: "52:54:00:0d:00:01".parse().ok(), ..Nic::new(Attachment::Bridge("vmbr0".into())) }
@@ -89,4 +89,19 @@ fn the_events_of_a_vm_name_who_has_copied_or_overwritten_its_disks() {
         "disks: the restore from backup cd by operator/otto succeeded",
     ];
     assert_eq!(events, expected);
+}
+
+#[test]
+fn the_events_of_a_migration_by_shutdown_name_its_cause_and_who_has_asked() {
+    let mut c = running(false);
+    let method = Some(MigrationMethod::Shutdown);
+    c.ok_by("operator/otto", MigrateVm { name: name("a"), node: Some(name("hv3")), method });
+    let task = c.vm("a").task.unwrap();
+    c.sees("a", ObservedPhase::Stopped);
+    let events = c.events_of(c.vm("a").uid());
+    let placed =
+        format!("it is placed on hv3, after hv1, for task {task} (the migration of VM a) of operator/otto");
+    for wanted in ["shutdown requested, for its migration to hv3", &placed] {
+        assert!(events.iter().any(|event| event.contains(wanted)), "{events:?}");
+    }
 }

@@ -4,9 +4,10 @@ use super::{add_disk, changed, host_dies, restore, running, take_snapshot, worke
 use crate::Object;
 use crate::backup::{BackupTask, Boot, Work};
 use crate::command::Command::*;
-use crate::command::tests::backups::{back_up, with_repository};
+use crate::command::tests::backups::{add_repository, back_up, with_repository};
+use crate::command::tests::pairs::hosts;
 use crate::command::tests::saved_vms::{MIB, begin, settle};
-use crate::command::{BackupCommand, RestoredVm};
+use crate::command::{BackupCommand, RestoredVm, VolumeReport};
 use crate::pool::{PoolKind, PoolSpec};
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
@@ -227,4 +228,74 @@ fn a_mirror_has_the_size_to_which_the_pool_has_rounded_the_disk() {
     c.put(Object::Volume(root));
     let task = begin(&mut c, MoveVolume { name: name("root"), pool: name("fast"), expected_revision: 0 });
     assert_eq!(c.world.volumes[&name(&format!("moving-{task}"))].spec.size_bytes, 4 * MIB);
+}
+
+#[test]
+fn no_volume_gets_the_name_of_a_disk_whose_vm_is_being_removed() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let disks = vec![disk("quick", MIB), disk("slow", MIB)];
+    c.ok(CreateVm { name: name("a"), spec: VmSpec { disks, ..spec() } });
+    let create = |volume| CreateVolume { name: name(volume), spec: VolumeSpec::new(name("shared"), MIB) };
+    c.ok(create("precious"));
+    c.work_volumes();
+    let removal = begin(&mut c, DeleteVm { name: name("a"), delete_volumes: true, expected_revision: 0 });
+    let quick = c.world.volumes[&name("quick")].clone();
+    let report = VolumeReport {
+        name: name("quick"),
+        uid: quick.meta.uid,
+        status: quick.status.clone(),
+        deleted: true,
+    };
+    c.ok(Report { node: name("hv1"), session: 1, vms: vec![], volumes: vec![report], facts: None });
+    let rename = RenameVolume { name: name("precious"), new_name: name("quick"), expected_revision: 0 };
+    for namesake in [create("quick"), rename.clone()] {
+        assert_eq!(c.rule(namesake), "name-taken");
+    }
+    assert_eq!(settle(&mut c, &removal).0, Succeeded);
+    c.ok(rename);
+}
+
+#[test]
+fn work_that_waits_for_the_fenced_host_of_a_local_disk_can_be_cancelled_for_a_restore() {
+    let roll_back = RollBackVm { vm: name("a"), snapshot: name("s") };
+    for (work, end) in [
+        (ResizeVolume { name: name("root"), size_bytes: 2 * MIB, expected_revision: 0 }, Cancelled),
+        (DeleteVmSnapshot { vm: name("a"), snapshot: name("s") }, Cancelled),
+        (RollBackVolume { volume: name("root"), snapshot: name("s") }, Failed),
+        (roll_back.clone(), Failed),
+    ] {
+        let mut c = running(true);
+        add_repository(&mut c);
+        c.ok(StopVm { name: name("a") });
+        c.sees("a", ObservedPhase::Stopped);
+        c.ok(take_snapshot());
+        c.work_volumes();
+        let mut idle = c.clone();
+        host_dies(&mut idle, "hv1");
+        assert_eq!(idle.rule(roll_back.clone()), "node-reachable");
+
+        let task = begin(&mut c, work);
+        assert_eq!(c.rule(CancelTask { name: task.clone() }), "task-cancellable");
+        host_dies(&mut c, "hv1");
+        c.ok(AdvanceTask { name: task.clone() });
+        assert_eq!(c.world.tasks[&task].message, "waits for node hv1, which has volume root");
+        c.ok(CancelTask { name: task.clone() });
+        assert_eq!(c.world.tasks[&task].state, end);
+        assert_eq!(c.world.volumes[&name("root")].unfinished_roll_back().is_some(), end == Failed);
+        let saved = RestoredVm { spec: c.vm("a").spec, machine_type: String::new() };
+        let restore = begin(&mut c, restore(&saved, Boot::No));
+        while hosts::act(&mut c) && c.world.tasks[&restore].stage < Work::REPLACE_STAGE {}
+        c.ok(BackupCommand::Replace { task: restore.clone(), vm: Box::new(saved) }.into());
+        assert_ne!(c.world.volumes[&name("root")].spec.node, Some(name("hv1")));
+    }
+}
+
+#[test]
+fn no_disk_is_resized_while_another_one_of_its_guest_moves() {
+    let mut c = running(false);
+    let plug = add_disk(&mut c, disk("data", MIB));
+    settle(&mut c, &plug);
+    c.ok(MoveVolume { name: name("root"), pool: name("fast"), expected_revision: 0 });
+    let resize = ResizeVolume { name: name("data"), size_bytes: 2 * MIB, expected_revision: 0 };
+    assert_eq!(c.rule(resize), "vm-busy");
 }

@@ -15,7 +15,7 @@ use crate::task::{TaskKind, TaskState};
 use crate::testing::Cluster;
 use crate::vm::Power;
 use crate::volume::VolumePhase;
-use crate::{Name, Rejection, World, plan};
+use crate::{Name, Rejection, Vm, World, plan};
 use kinds::Started;
 use operations::{CANCEL, FENCE, HOST_DIES, HOST_SHUTDOWN, LAYOUT, Operation, PLAN, Setting, TEST, UPGRADE};
 
@@ -135,17 +135,32 @@ fn check_hosts_power_off_empty(world: &World) {
     }
 }
 
+/// Only a snapshot of a local disk that a user has taken, or a dead host, keeps a running VM from migrating.
+fn is_pinned(setting: Setting, world: &World) -> bool {
+    let has_snapshots =
+        setting.has_snapshot || world.volumes.values().any(|volume| !volume.status.snapshots.is_empty());
+    setting.is_local() && (has_snapshots || world.nodes.values().any(|node| !node.is_reachable()))
+}
+
 fn meet(
     setting: Setting,
     mut cluster: Cluster,
     first: &Operation,
-    first_task: &Name,
+    first_task: Option<&Name>,
     second: &Operation,
 ) -> Option<Outcome> {
     let Ok(second_task) = request(&mut cluster, second)? else { return Some(Outcome::Refused) };
     settle(&mut cluster);
     if second.name != CANCEL {
         check_hosts_power_off_empty(&cluster.world);
+    }
+    let is_shut_down = [first.name, second.name].contains(&"cluster shutdown");
+    let is_spared = |vm: &Vm| vm.meta.name.as_str() != "a" || !plan::is_released(vm);
+    if setting.runs && !is_shut_down && !is_pinned(setting, &cluster.world) {
+        assert!(
+            cluster.world.vms.values().all(|vm| is_spared(vm)),
+            "the VM was shut down, and could have migrated"
+        );
     }
     if hosts::power_on(&mut cluster) {
         settle(&mut cluster);
@@ -155,12 +170,7 @@ fn meet(
     }
     let world = &cluster.world;
     let is_flushed = [first.name, second.name].contains(&"node flush");
-    // Only a snapshot that a user has taken, a dead host, or the shutdown of the cluster keeps a running VM from migrating.
-    let has_snapshots =
-        setting.has_snapshot || world.volumes.values().any(|volume| !volume.status.snapshots.is_empty());
-    let is_shut_down = [first.name, second.name].contains(&"cluster shutdown");
-    let is_pinned = has_snapshots || is_shut_down || world.nodes.values().any(|node| !node.is_reachable());
-    check_end(world, is_flushed && setting.is_local() && is_pinned);
+    check_end(world, is_flushed && (is_pinned(setting, world) || is_shut_down && setting.is_local()));
     // A VM that is off can't follow its local disks, nor start on their node.
     let is_grounded =
         |task: &Name| world.tasks[task].message.contains("hv1 is in maintenance") && setting.is_local();
@@ -171,9 +181,7 @@ fn meet(
             OUTRANKING.contains(&first.name) || YIELDING.contains(&second.name) || is_grounded(&task);
         assert!(gives_way, "the second was accepted, and has failed: {}", world.tasks[&task].message);
     }
-    if !has_failed(first_task) {
-        return Some(Outcome::Passed);
-    }
+    let Some(first_task) = first_task.filter(|task| has_failed(task)) else { return Some(Outcome::Passed) };
     // The target of a migration by shutdown is not reserved.
     let loses_target = first.name == "vm migrate --method shutdown" && second.name == "node flush";
     let loses_disk = first.name == "vm disk add"
@@ -199,11 +207,15 @@ fn meet_all(setting: Setting) -> Results {
         let mut start = common.clone();
         (first.before)(&mut start);
         let mut cluster = start.clone();
-        let Some(Ok(Some(task))) = request(&mut cluster, first) else { continue };
-        let title = cluster.world.tasks[&task].title();
-        assert!(!title.contains(['.', '/']), "{title}");
+        let Some(Ok(task)) = request(&mut cluster, first) else { continue };
+        if task.is_none() && OUTRANKING.contains(&first.name) {
+            continue;
+        }
         let mut stages = Vec::new();
-        while !cluster.world.tasks[&task].is_over() || cluster.world.running_tasks().next().is_some() {
+        // Without a task, the hosts may still have work.
+        while cluster.world.running_tasks().next().is_some()
+            || task.is_none() && hosts::act(&mut cluster.clone())
+        {
             stages.push(cluster.clone());
             let running = cluster.world.running_tasks();
             results
@@ -214,7 +226,10 @@ fn meet_all(setting: Setting) -> Results {
                 cluster.now += PAUSE_MS;
             }
         }
-        assert_eq!(cluster.world.tasks[&task].state, TaskState::Succeeded, "{setting:?}: {}", first.name);
+        if let Some(task) = task.as_ref().map(|task| &cluster.world.tasks[task]) {
+            assert!(!task.title().contains(['.', '/']), "{}", task.title());
+            assert_eq!(task.state, TaskState::Succeeded, "{setting:?}: {}", first.name);
+        }
         for (other, &second) in operations.iter().enumerate() {
             let is_temporary = is_possible(&start, second) && is_possible(&cluster, second);
             for (step, stage) in stages.iter().enumerate() {
@@ -222,7 +237,9 @@ fn meet_all(setting: Setting) -> Results {
                     "{setting:?}: {} ({number}) at step {step}, then {} ({other})",
                     first.name, second.name
                 );
-                match catch_unwind(AssertUnwindSafe(|| meet(setting, stage.clone(), first, &task, second))) {
+                match catch_unwind(AssertUnwindSafe(|| {
+                    meet(setting, stage.clone(), first, task.as_ref(), second)
+                })) {
                     Ok(None) => {}
                     Ok(Some(outcome)) => {
                         if is_temporary || !matches!(outcome, Outcome::Refused) {
