@@ -42,7 +42,7 @@ pub fn of_task(world: &World, task: &Task) -> Vec<Claim> {
         TaskKind::VmClone { .. } => {
             let sources = vm.into_iter().flat_map(|clone| &clone.spec.disks);
             let sources = sources.filter_map(|disk| world.volumes.get(disk.image.as_ref()?));
-            let snapshots = sources.filter_map(|source| temporary_snapshot(task, source));
+            let snapshots = sources.filter_map(|source| temporary_snapshot(world, task, source));
             unfinished(task, vm).into_iter().chain(snapshots).chain(own_volumes(world, task)).collect()
         }
         TaskKind::VmImport { .. } | TaskKind::VmAdopt => {
@@ -188,9 +188,12 @@ fn unfinished(task: &Task, vm: Option<&Vm>) -> Vec<Claim> {
     definition.into_iter().chain([Exclusive.vm(uid, Power)]).collect()
 }
 
-/// A snapshot can't follow its volume to another pool or node.
-fn temporary_snapshot(task: &Task, volume: &Volume) -> Option<Claim> {
-    own_snapshot(task, volume).map(|_| Shared.volume(&volume.meta.name, Location))
+/// A snapshot can't follow its volume to another pool or node. One that only a lost host can delete must not prevent a restore.
+fn temporary_snapshot(world: &World, task: &Task, volume: &Volume) -> Option<Claim> {
+    let is_left = |snapshot: &VolumeSnapshot| snapshot.deleting && world.lost_holder(volume).is_some();
+    own_snapshot(task, volume)
+        .filter(|snapshot| !is_left(snapshot))
+        .map(|_| Shared.volume(&volume.meta.name, Location))
 }
 
 fn own_snapshot<'v>(task: &Task, volume: &'v Volume) -> Option<&'v VolumeSnapshot> {
@@ -201,7 +204,7 @@ fn own_snapshot<'v>(task: &Task, volume: &'v Volume) -> Option<&'v VolumeSnapsho
 fn reading(world: &World, task: &Task, vm: Option<&Vm>, is_direct: bool) -> Vec<Claim> {
     let Some(vm) = vm else { return Vec::new() };
     let mut claims: Vec<Claim> =
-        world.writable_disks(vm).filter_map(|volume| temporary_snapshot(task, volume)).collect();
+        world.writable_disks(vm).filter_map(|volume| temporary_snapshot(world, task, volume)).collect();
     if task.stage > Work::TRANSFER_STAGE {
         return claims;
     }

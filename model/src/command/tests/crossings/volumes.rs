@@ -7,7 +7,7 @@ use crate::command::Command::*;
 use crate::command::tests::backups::{add_repository, back_up, with_repository};
 use crate::command::tests::pairs::hosts;
 use crate::command::tests::saved_vms::{MIB, begin, settle};
-use crate::command::{BackupCommand, RestoredVm, VolumeReport};
+use crate::command::{BackupCommand, RestoredVm, VolumeReport, spec_of_clone};
 use crate::pool::{PoolKind, PoolSpec};
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
@@ -282,11 +282,33 @@ fn work_that_waits_for_the_fenced_host_of_a_local_disk_can_be_cancelled_for_a_re
         c.ok(CancelTask { name: task.clone() });
         assert_eq!(c.world.tasks[&task].state, end);
         assert_eq!(c.world.volumes[&name("root")].unfinished_roll_back().is_some(), end == Failed);
-        let saved = RestoredVm { spec: c.vm("a").spec, machine_type: String::new() };
-        let restore = begin(&mut c, restore(&saved, Boot::No));
-        while hosts::act(&mut c) && c.world.tasks[&restore].stage < Work::REPLACE_STAGE {}
-        c.ok(BackupCommand::Replace { task: restore.clone(), vm: Box::new(saved) }.into());
-        assert_ne!(c.world.volumes[&name("root")].spec.node, Some(name("hv1")));
+        assert_is_restored_elsewhere(&mut c);
+    }
+}
+
+fn assert_is_restored_elsewhere(c: &mut Cluster) {
+    let saved = RestoredVm { spec: c.vm("a").spec, machine_type: String::new() };
+    let restore = begin(c, restore(&saved, Boot::No));
+    while hosts::act(c) && c.world.tasks[&restore].stage < Work::REPLACE_STAGE {}
+    c.ok(BackupCommand::Replace { task: restore.clone(), vm: Box::new(saved) }.into());
+    assert_ne!(c.world.volumes[&name("root")].spec.node, Some(name("hv1")));
+}
+
+#[test]
+fn a_clone_whose_host_has_died_does_not_prevent_the_restore_of_its_local_source() {
+    for acts in 0..3 {
+        let mut c = running(true);
+        add_repository(&mut c);
+        let spec = spec_of_clone(&c.world, &c.vm("a"), &name("twin")).unwrap();
+        let clone = begin(&mut c, CloneVm { source: name("a"), name: name("twin"), spec, start: false });
+        (0..acts).for_each(|_| assert!(hosts::act(&mut c)));
+        host_dies(&mut c, "hv1");
+        if !c.world.tasks[&clone].is_over() {
+            c.ok(CancelTask { name: clone });
+        }
+        c.ok(StopVm { name: name("a") });
+        while hosts::act(&mut c) {}
+        assert_is_restored_elsewhere(&mut c);
     }
 }
 

@@ -9,9 +9,10 @@ mod operations;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use crate::backup::Work;
 use crate::change::Collection;
 use crate::command::Command::FenceNode;
-use crate::task::{TaskKind, TaskState};
+use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::testing::Cluster;
 use crate::vm::Power;
 use crate::volume::VolumePhase;
@@ -142,6 +143,17 @@ fn is_pinned(setting: Setting, world: &World) -> bool {
     setting.is_local() && (has_snapshots || world.nodes.values().any(|node| !node.is_reachable()))
 }
 
+/// A user's backup or export gives way only if it reads the disks directly, or needs a guest that the second operation ends.
+fn gives_way_to(task: &Task, first: &Operation, second: &Operation) -> bool {
+    let has_snapshot = matches!(task.kind, TaskKind::VmExport { off_at: None, .. })
+        || matches!(task.subject, Subject::Vm { .. })
+            && task.kind.backup().is_some_and(|job| matches!(job.work, Work::Create { off_at: None, .. }));
+    let ends_guest = ["vm shutdown", "vm restart", "vm disable", "vm migrate"]
+        .iter()
+        .any(|name| second.name.starts_with(name));
+    first.name == PLAN || YIELDING.contains(&first.name) && (!has_snapshot || ends_guest)
+}
+
 fn meet(
     setting: Setting,
     mut cluster: Cluster,
@@ -190,7 +202,7 @@ fn meet(
     let is_outranked = loses_disk
         || loses_maintenance
         || OUTRANKING.contains(&second.name)
-        || YIELDING.contains(&first.name)
+        || gives_way_to(&world.tasks[first_task], first, second)
         || loses_target
         || is_grounded(first_task);
     assert!(is_outranked, "the first has failed: {}", world.tasks[first_task].message);
