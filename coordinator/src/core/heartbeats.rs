@@ -300,6 +300,11 @@ impl Heartbeats {
         self.inner.lock().heard.contains_key(node)
     }
 
+    /// Time since the node's last heartbeat in this term. Only this shows that it lives: its silence also restarts without one.
+    pub fn heard_ago(&self, node: &Name) -> Option<Duration> {
+        self.inner.lock().heard.get(node).map(|heard| heard.at.elapsed())
+    }
+
     /// A freeze of this process does not restart it, or a leader that often stalls would never reach the fence delay.
     pub fn absence_of(&self, node: &Name) -> Absence {
         let is_late = self.quorum_outage.lock().as_ref().is_some_and(|outage| outage.awaits(node));
@@ -600,6 +605,18 @@ mod tests {
         tokio::time::advance(Duration::from_millis(600)).await;
         heartbeats.record(&node, beat(1, 21, None));
         assert_eq!(heartbeats.unbroken(&node), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_grace_period_is_no_sign_of_life() {
+        let heartbeats = Heartbeats::default();
+        let node: Name = "hv1".parse().expect("a name");
+        assert_eq!(heartbeats.heard_ago(&node), None);
+        heartbeats.record(&node, beat(1, 1, None));
+        tokio::time::advance(Duration::from_secs(5)).await;
+        heartbeats.rearm();
+        assert_eq!(heartbeats.silence_of(&node), Duration::ZERO);
+        assert_eq!(heartbeats.heard_ago(&node), Some(Duration::from_secs(5)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -26,10 +26,10 @@ async fn reads_off(leader: &Coordinator, access: &BmcAccess) -> bool {
 
 /// Whether the node's heartbeats come now, and still after those in flight have arrived.
 async fn goes_on(leader: &Coordinator, access: &BmcAccess) -> bool {
-    let heartbeats = leader.heartbeats();
-    if !heartbeats.was_heard_in_term(&access.node) || heartbeats.silence_of(&access.node) > LISTENING_TIME {
+    let is_heard = || leader.heartbeats().heard_ago(&access.node).is_some_and(|ago| ago <= LISTENING_TIME);
+    if !is_heard() {
         return false;
     }
     tokio::time::sleep(leader.grace() + LISTENING_TIME).await;
-    heartbeats.silence_of(&access.node) <= LISTENING_TIME
+    is_heard()
 }

@@ -345,8 +345,9 @@ impl<S: LeaderContext> Fencing<S> {
         let by_power = fence.proof.as_ref().is_some_and(|proof| proof.kind == ProofKind::Power);
         if node.is_reachable() {
             // A heartbeat from before the power-off would count as a return without a boot, and so against the BMC.
+            let heard_ago = self.coordinator.heartbeats().heard_ago(name);
             let is_new = node.status.session_began.is_some_and(|began| began >= fence.since)
-                || since.elapsed() > reading::IN_FLIGHT + self.coordinator.heartbeats().silence_of(name);
+                || heard_ago.is_some_and(|ago| since.elapsed() > reading::IN_FLIGHT + ago);
             if by_power && !is_new {
                 return None;
             }
