@@ -186,6 +186,8 @@ impl Round<'_> {
                 && says("it is not reachable")
                 && self.world.nodes.keys().any(|node| says(&format!("node {node}:")) && was_cut(node))
             || task.kind.backup().is_some_and(|job| job.work.rehearsal().is_some()) && says("none of the VMs was running")
+            || matches!(task.kind.backup().map(|job| &job.work), Some(Work::RestoreCluster(_)))
+                && self.has(|part| part.cancel_requested && says(&format!("its task {} was cancelled", part.meta.name)))
             || scripts::has_failed_by_itself(task)
             || says("the VM was stopped before the script had ended")
                 && (closes_nodes || has_switched_power || self.has(|other| ends_guest_of(task, other)))

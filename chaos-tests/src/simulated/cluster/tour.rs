@@ -1,6 +1,6 @@
 //! Brings the operations to their end that chance rarely does, because they need others before them.
 
-use pvc_model::task::TaskState;
+use pvc_model::task::{TaskKind, TaskState};
 use pvc_model::vm::VmSpec;
 use pvc_model::{Name, Task};
 
@@ -127,9 +127,10 @@ pub(super) fn draw(fixture: &Fixture, dice: &Dice, vm: &Name, operation: Operati
     Draw::new(&fixture.cluster.sim, dice, &world, vm).request(operation)
 }
 
-/// A new leader can't tell whether its predecessor has cut the power.
+/// A new leader can't tell whether its predecessor has cut the power. A test takes no links from the leader.
 fn is_unexpected_failure(task: &Task) -> bool {
     task.state == TaskState::Failed
         && !scripts::has_failed_by_itself(task)
         && !(task.kind.power().is_some() && task.message.contains("the leader has changed"))
+        && !(task.kind == TaskKind::ClusterTest && task.message.contains("it has become the leader"))
 }
