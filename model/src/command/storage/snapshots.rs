@@ -178,13 +178,13 @@ fn asked(
                         .help("take the snapshot without --memory"));
                 }
             }
-            // While it deletes a snapshot, the node would copy this disk later than the VM's other disks.
-            if running.is_some() {
-                let stays = |other: &VolumeSnapshot| {
-                    Mode::Shared.volume(&old.meta.name, VolumePart::Snapshot(other.name.clone()))
-                };
-                claim::require(world, &snapshots.iter().map(stays).collect::<Vec<_>>(), None)?;
-            }
+            // While it deletes a snapshot, the node would copy this disk later than the VM's other disks. And the failure of one that
+            // it is still taking would count as that of the new one.
+            let awaited = snapshots.iter().filter(|other| running.is_some() || !other.ready);
+            let stays = |other: &VolumeSnapshot| {
+                Mode::Shared.volume(&old.meta.name, VolumePart::Snapshot(other.name.clone()))
+            };
+            claim::require(world, &Vec::from_iter(awaited.map(stays)), None)?;
             if snapshots.len() >= SNAPSHOTS_MAX {
                 let detail = format!("a volume has at most {SNAPSHOTS_MAX} snapshots");
                 return Err(Rejection::new(RejectionKind::Exhausted, "snapshots-at-most", subject, detail)

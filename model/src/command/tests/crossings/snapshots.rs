@@ -254,3 +254,14 @@ fn a_cancelled_clone_or_snapshot_says_who_has_cancelled_it() {
         }
     }
 }
+
+#[test]
+fn no_snapshot_begins_while_the_node_still_gives_up_one_of_the_stopped_guest() {
+    let mut c = running(false);
+    let export = begin(&mut c, ExportVm { name: name("a") });
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    assert_eq!(c.rule(take_snapshot()), "volume-busy");
+    settle(&mut c, &export);
+    c.ok(take_snapshot());
+}
