@@ -129,8 +129,9 @@ pub(super) fn draw(fixture: &Fixture, dice: &Dice, vm: &Name, operation: Operati
 
 /// A new leader can't tell whether its predecessor has cut the power. A test takes no links from the leader.
 fn is_unexpected_failure(task: &Task) -> bool {
-    task.state == TaskState::Failed
-        && !scripts::has_failed_by_itself(task)
-        && !(task.kind.power().is_some() && task.message.contains("the leader has changed"))
-        && !(task.kind == TaskKind::ClusterTest && task.message.contains("it has become the leader"))
+    let has_lost_leader = task.kind.power().is_some() && task.message.contains("the leader has changed");
+    let has_met_leader =
+        task.kind == TaskKind::ClusterTest && task.message.contains("it has become the leader");
+    let is_excused = has_lost_leader || has_met_leader || scripts::has_failed_by_itself(task);
+    task.state == TaskState::Failed && !is_excused
 }
