@@ -7,6 +7,7 @@ use std::time::Duration;
 use pvc_coordinator::core::power::BmcAccess;
 use pvc_model::bmc::{PowerChange, PowerOrder};
 use pvc_model::command::ImportRun;
+use pvc_model::node::NodeRole;
 use pvc_model::task::{TaskKind, TaskState};
 use pvc_model::upgrade::UpgradePhase;
 use pvc_model::vm::Power;
@@ -62,12 +63,15 @@ fn power_on(world: &World) -> Option<Command> {
 }
 
 /// The only coordinator's turn waits for ten minutes while a guard would stop the VMs of another host. A test waits without
-/// end for a VM that has got a snapshot of a local disk after the node's flush began.
+/// end for a VM that has got a snapshot of a local disk after the node's flush began. So does the turn of a host without
+/// which fewer than three monitors have no quorum.
 fn give_up_turn(world: &World) -> Option<Command> {
+    let coordinators = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator).count();
     let waits = |task: &&Arc<Task>| {
         let is_tied =
             task.kind == TaskKind::ClusterTest && task.message.contains("its snapshots can't be copied");
-        !task.cancel_requested && (is_tied || task.message.contains("would stop its VMs"))
+        let is_needed = coordinators < 3 && task.message.contains("Ceph's monitors have no quorum");
+        !task.cancel_requested && (is_tied || is_needed || task.message.contains("would stop its VMs"))
     };
     Some(Command::CancelTask { name: world.running_tasks().find(waits)?.meta.name.clone() })
 }

@@ -186,12 +186,23 @@ impl Round<'_> {
                 && says("it is not reachable")
                 && self.world.nodes.keys().any(|node| says(&format!("node {node}:")) && was_cut(node))
             || task.kind.backup().is_some_and(|job| job.work.rehearsal().is_some()) && says("none of the VMs was running")
-            || matches!(task.kind.backup().map(|job| &job.work), Some(Work::RestoreCluster(_)))
-                && self.has(|part| part.cancel_requested && says(&format!("its task {} was cancelled", part.meta.name)))
+            || self.has_lost_a_part(task)
             || scripts::has_failed_by_itself(task)
             || says("the VM was stopped before the script had ended")
                 && (closes_nodes || has_switched_power || self.has(|other| ends_guest_of(task, other)))
             || Operation::of(&task.kind) == Operation::BackupRemoveMatching && says("removed, but not")
+    }
+
+    /// Whether it is a restore of the cluster, and a user has cancelled that of a VM, or removed the VM's backups.
+    fn has_lost_a_part(&self, task: &Task) -> bool {
+        let says = |words: &str| task.message.contains(words);
+        let is_cancelled = |part: &Task| {
+            part.cancel_requested && says(&format!("its task {} was cancelled", part.meta.name))
+        };
+        let mut works = self.world.tasks.values().filter_map(|any| Some(&any.kind.backup()?.work));
+        let has_removed = works.any(|work| matches!(work, Work::Remove { .. } | Work::RemoveMatching(_)));
+        task.kind.backup().is_some_and(|job| matches!(job.work, Work::RestoreCluster(_)))
+            && (self.has(is_cancelled) || has_removed && says("it has no backup"))
     }
 
     fn is_removed(&self, task: &Task) -> bool {
