@@ -176,6 +176,20 @@ def test_interruptions(hosts: Cluster, pool: str) -> None:
     assert_clean(hosts, pool)
 
 
+@in_a_directory
+def test_a_backup_outlasts_the_attempts_to_remove_a_disk_that_the_guest_keeps(hosts: Cluster, pool: str) -> None:
+    guest = new_guest(hosts, pool, "keeping")
+    pvc("vm disk add keeping extra:4M")
+    wait_for("the hot-plug", lambda: "vdb" in guest.virsh("domblklist keeping"))
+    pvc("vm disk remove keeping extra")
+    wait_for("a failed attempt", lambda: "has not released" in str(pvc("vm info keeping")["status"]))
+    # Reading this takes as long as two further attempts.
+    guest.write([(offset, 16 * MIB) for offset in range(MIB, SIZE - 16 * MIB, 16 * MIB)])
+    task = ended(slow_backup(guest))
+    assert task["state"] == "TASK_STATE_SUCCEEDED", task
+    guest.restores("then")
+
+
 @pytest.mark.parametrize("fate", FATES)
 @in_shared_pools
 def test_the_host_of_a_backup_dies(hosts: Cluster, pool: str, fate: str) -> None:

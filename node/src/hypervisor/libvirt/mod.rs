@@ -274,8 +274,10 @@ impl Hypervisor for Libvirt {
 
     async fn detach_disk(&self, uid: Uid, disk: &DiskSource) -> Result<(), HypervisorError> {
         let disk = disk.clone();
-        let detach =
-            move |domain: &Domain| view::close(domain, None).and_then(|()| disks::detach(domain, uid, &disk));
+        let detach = move |domain: &Domain| {
+            view::close_if_shown(domain, &disk)?;
+            disks::detach(domain, uid, &disk)
+        };
         self.change_disks("detach a disk", uid, detach).await
     }
 

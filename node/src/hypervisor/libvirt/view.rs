@@ -27,6 +27,7 @@ use super::connection::Connection;
 use super::qmp::{self, Block, refused};
 use super::threads::CallError;
 use crate::hypervisor::{ViewOrder, ViewedDisk};
+use crate::storage::DiskSource;
 
 const MARK: &str = "urn:parallelvirtualcluster:view:1";
 const ELEMENT: c_int = sys::VIR_DOMAIN_METADATA_ELEMENT as c_int;
@@ -254,6 +255,18 @@ fn remove_bitmaps(domain: &Domain, is_meant: impl Fn(&str) -> bool) -> Result<()
         }
     }
     Ok(())
+}
+
+/// A guest may keep a removed disk for ever, and the attempts to detach it must not end the backups of its other disks.
+pub(super) fn close_if_shown(domain: &Domain, disk: &DiskSource) -> Result<(), CallError> {
+    match disk {
+        DiskSource::RawFile { path } | DiskSource::Block { path }
+            if marked(domain).is_some() && viewed_node(domain, path)?.is_some() =>
+        {
+            close(domain, None)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Removes what there is of the view, or of any. The bitmaps go on recording.
