@@ -58,7 +58,7 @@ pub(super) fn report(draft: &mut Draft<'_>, vm: &Vm, node: &Name, report: &Migra
     match (migration.phase, report.event) {
         // The target repeats this until it counts.
         (MigrationPhase::Preparing, MigrationEvent::Ready)
-            if from_target && disk_copies::are_ready(&draft.world, migration) =>
+            if from_target && disk_copies::are_ready(draft, vm, migration) =>
         {
             let mut vm = vm.clone();
             let migration = vm.migration.as_mut().expect("checked above");

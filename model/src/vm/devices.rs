@@ -5,8 +5,12 @@
 
 use super::{IoLimits, ObservedPhase, Vm, VmSpec};
 use crate::feature;
+use crate::task::Task;
+use crate::time::Timestamp;
 use crate::world::World;
 
+/// A guest may never release a device, which need not prevent a copy of its disks.
+const HOT_PLUG_SECONDS_MAX: u64 = 30;
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
@@ -43,6 +47,11 @@ impl Vm {
             && self.current_observation().is_some_and(|seen| {
                 seen.phase == ObservedPhase::Running && seen.applied_devices != self.spec.devices_checksum()
             })
+    }
+
+    /// Whether QEMU must not copy disks for the task yet: one may be new, and the node attaches none during the copy.
+    pub(crate) fn delays_copy(&self, world: &World, task: &Task, now: Timestamp) -> bool {
+        self.is_hot_plug_pending(world) && !task.started.is_older_than(HOT_PLUG_SECONDS_MAX, now)
     }
 }
 

@@ -41,9 +41,15 @@ pub(in crate::command) fn begin(
 }
 
 /// Whether QEMU can begin to fill the copies.
-pub(in crate::command) fn are_ready(world: &World, migration: &Migration) -> bool {
+pub(in crate::command) fn are_ready(draft: &Draft<'_>, vm: &Vm, migration: &Migration) -> bool {
+    let world = &draft.world;
+    let is_delayed =
+        world.tasks.get(&migration.task).is_some_and(|task| vm.delays_copy(world, task, draft.context.now));
     let is_ready = |copy: &Volume| copy.status.phase == VolumePhase::Ready && !awaits_deletion(world, copy);
-    migration.copies.values().all(|copy| world.volumes.get(copy).is_some_and(|copy| is_ready(copy)))
+    migration
+        .copies
+        .values()
+        .all(|copy| !is_delayed && world.volumes.get(copy).is_some_and(|copy| is_ready(copy)))
 }
 
 /// Why the target could not create a copy.

@@ -16,9 +16,6 @@ use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
 use crate::{claim, feature, storage};
 
-/// A guest may never release a device, which need not prevent a move.
-const HOT_PLUG_SECONDS_MAX: u64 = 30;
-
 /// The VM whose running guest writes to the volume. None: the move needs its VMs to be off.
 pub(super) fn running_user<'w>(world: &'w World, volume: &Volume) -> Option<&'w Arc<Vm>> {
     let vm = world.running_user(volume).filter(|_| world.level() >= feature::LIVE_DISKS)?;
@@ -99,10 +96,8 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task) -> bool {
     match (now.phase, spare.status.phase) {
         (DiskMovePhase::Preparing, _) if task.cancel_requested => end(draft, task, name, *uid, ""),
         (DiskMovePhase::Preparing, VolumePhase::Creating) => draft.set_stage(&now.task, 0, &spare.delay()),
-        // The node changes no disks during the copy, and this one may be new.
         (DiskMovePhase::Preparing, VolumePhase::Ready)
-            if vm.is_hot_plug_pending(&draft.world)
-                && !task.started.is_older_than(HOT_PLUG_SECONDS_MAX, draft.context.now) =>
+            if vm.delays_copy(&draft.world, task, draft.context.now) =>
         {
             draft.set_stage(&now.task, 0, "waits until the guest has its new devices")
         }

@@ -75,6 +75,27 @@ fn the_copy_takes_the_place_of_the_disk_when_the_guest_has_arrived() {
 }
 
 #[test]
+fn a_migration_waits_for_the_hot_plug_of_a_disk_but_not_without_end() {
+    let mut c = cluster();
+    let mut vm = c.vm("a");
+    vm.observed.as_mut().unwrap().applied_devices = spec().devices_checksum();
+    c.put(Object::Vm(vm));
+    c.ok(to("hv2"));
+    c.work_volumes();
+    let phase = |mut c: Cluster| {
+        c.tells("hv2", "a", Ready);
+        c.vm("a").migration.unwrap().phase
+    };
+    assert_eq!(phase(c.clone()), MigrationPhase::Preparing);
+
+    let mut plugged = c.clone();
+    plugged.sees("a", ObservedPhase::Running);
+    assert_eq!(phase(plugged), MigrationPhase::Transferring);
+    c.now += 31_000;
+    assert_eq!(phase(c), MigrationPhase::Transferring);
+}
+
+#[test]
 fn a_failed_migration_deletes_only_the_copy() {
     let mut c = transferring();
     let before = data(&c);

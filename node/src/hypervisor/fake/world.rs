@@ -391,6 +391,11 @@ impl State {
         if let Some(bridge) = spec.and_then(|spec| self.lacks_bridge(&to, spec)) {
             return Err(no_bridge(&bridge));
         }
+        let is_attached =
+            |here: &DiskSource| spec.is_some_and(|spec| spec.disks.iter().any(|disk| disk.source == *here));
+        if !order.disks.iter().all(|(here, _)| is_attached(here)) {
+            return Err("a local disk of the VM is not attached to the guest yet".to_owned());
+        }
         let (number, life) = (self.number(), self.number());
         let mut duration = self.timing.migration;
         let mut doomed = None;

@@ -112,7 +112,7 @@ fn guest(world: &World, vm: &Vm) -> Option<Command> {
         start_refused: false,
         since: seen.map_or(crate::Timestamp(0), |seen| seen.since),
         removed_disks: vm.leaving_disks.iter().map(|disk| disk.removal).collect(),
-        applied_devices: 0,
+        applied_devices: if phase == ObservedPhase::Running { vm.spec.devices_checksum() } else { 0 },
         paused: false,
         forced_off: false,
     };
