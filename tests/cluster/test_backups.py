@@ -159,7 +159,8 @@ def test_interruptions(hosts: Cluster, pool: str) -> None:
     guest.scatter(20, MIB)
     assert ended(task)["state"] == "TASK_STATE_SUCCEEDED", ended(task)
     guest.restores("then")
-    for change in ["vm migrate disturbed", "storage volume resize disturbed 200M"][pool == "thin" :]:
+    causes = {"vm migrate disturbed": "was migrated", "storage volume resize disturbed 200M": "the resize of volume disturbed"}
+    for change in list(causes)[pool == "thin" :]:
         guest.write([(MIB, DATA)])
         task = slow_backup(guest)
         pvc(change)
@@ -167,7 +168,7 @@ def test_interruptions(hosts: Cluster, pool: str) -> None:
         if ended(task)["state"] == "TASK_STATE_SUCCEEDED":
             guest.restores("then")
         else:
-            assert pool == "shared" and "was migrated" in ended(task)["message"], ended(task)
+            assert pool == "shared" and causes[change] in ended(task)["message"], ended(task)
         guest.runs()
         has_no_view(guest)
         os.truncate("disturbed", int(volume("info disturbed")["status"]["sizeBytes"]))
