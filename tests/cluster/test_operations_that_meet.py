@@ -12,10 +12,10 @@ import pytest
 from rig.cluster import running, volume, volumes
 from rig.disks import MIB, make_disk
 from rig.process import command, pvc, refused, wait_for
+from rig.programs import SHARED, start_program
 
 pytestmark = [pytest.mark.long, pytest.mark.root]
 
-SHARED = "/var/lib/pvc/volumes/shared"
 # The first process of a guest whose agent needs longer to freeze than pvcd waits.
 SLOW_AGENT = r"""#!/bin/busybox sh
 export PATH=/bin
@@ -71,7 +71,9 @@ def test_a_guest_runs_on_after_its_memory_was_saved_on_the_target_of_a_migration
     start("db", "db:4M")
     started = pvc("vm info db")["status"]["observed"]["since"]
     pvc("vm migrate db -t hv2")
-    wait_for("the source's libvirt gives the disk to root", lambda: os.stat(hosts.image("db")).st_uid == 0, within=60)
+    wait_for("the end on the source", lambda: not hosts.local("exec hv1 virsh list --name").strip(), within=60)
+    # The source's libvirt does this unless it can count the file's users in an extended attribute.
+    os.chown(hosts.image("db"), 0, 0)
     pvc("vm snapshot add db moved --memory")
     wait_for("a running guest", lambda: hosts.local("exec hv2 virsh domstate db").strip() == "running", within=20)
     assert pvc("vm info db")["status"]["observed"]["since"] == started
@@ -141,24 +143,10 @@ def test_a_vm_migrates_and_restarts_while_its_new_disk_is_uploaded(start_cluster
     wait_for("the hot-plug", lambda: image in hosts.local("exec hv2 virsh domblklist db"), within=60)
 
 
-def with_program(initramfs, name, text):
-    """The kernel unpacks all cpio archives that follow each other."""
-    fields = (1, 0o100755, 0, 0, 1, 0, len(text), 0, 0, 0, 0, len(name) + 1, 0)
-    for part in ("070701" + "".join(f"{field:08x}" for field in fields) + name + "\0", text):
-        initramfs += part.encode()
-        initramfs += bytes(-len(initramfs) % 4)
-    return initramfs
-
-
 def start_with_agent(start_cluster, guest, agent, host_count=1):
     hosts = start_cluster(f"--hosts {host_count}")
-    shutil.copy(guest / "vmlinuz", hosts.folder / "shared")
-    initramfs = with_program((guest / "initramfs.cpio").read_bytes(), "agent", agent)
-    (hosts.folder / "shared" / "initramfs.cpio").write_bytes(initramfs)
-    boot = f"--kernel {SHARED}/vmlinuz --initrd {SHARED}/initramfs.cpio"
-    pvc(f"vm create db --vcpus 1 --memory 160M --disk db:4M {boot} --start --cmdline", "console=ttyS0 quiet rdinit=/agent")
     pvc(f"backup repository add vault --directory {SHARED}/vault")
-    wait_for("its agent", lambda: "agent: ready" in pvc("vm log db", text=True), every=1)
+    start_program(hosts, guest, agent, "db:4M")
     return hosts
 
 

@@ -54,6 +54,8 @@ pub(super) struct ChangeMemory {
     has: Option<Wanted>,
     /// The removals that the hypervisor has confirmed.
     removed: BTreeSet<Uid>,
+    /// A copy of its disks has ended, which may have throttled its writes.
+    pub may_be_throttled: bool,
     problem: String,
     deferred: String,
     again_at: Option<Instant>,
@@ -66,7 +68,7 @@ impl ChangeMemory {
         let differs =
             !self.is_applied(wanted) || wanted.leaving.keys().any(|removal| !self.removed.contains(removal));
         let waits = self.again_at.is_some_and(|at| now < at);
-        differs && !waits && !guest.outgoing && guest.state == GuestState::Running
+        (differs || self.may_be_throttled) && !waits && !guest.outgoing && guest.state == GuestState::Running
     }
 
     /// After a failure, the guest may have a part of a change, even if that was taken back.
@@ -110,6 +112,7 @@ impl ChangeMemory {
         let Outcome { problem, deferred, removed, .. } = outcome;
         self.again_at = (!problem.is_empty()).then(|| now + TRY_AGAIN);
         self.removed = removed;
+        self.may_be_throttled = false;
         self.deferred = deferred.join("; ");
         if problem.is_empty() {
             self.has = Some(wanted);
@@ -258,5 +261,6 @@ async fn give_disks(
         }
         problems.extend(changed.err().map(|error| format!("disk {}: {error}", disk.volume)));
     }
+    problems.extend(hypervisor.adjust_write_throttle(uid).await.err().map(|error| error.to_string()));
     if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
 }

@@ -41,8 +41,9 @@ impl Convergence {
     }
 
     pub fn advise(&mut self, now: &MigrationProgress) -> Advice {
+        // The guest's writes make the rest grow, also while the link is dead.
         self.moved
-            .take_if(|then| (then.sent_bytes, then.remaining_bytes) != (now.sent_bytes, now.remaining_bytes));
+            .take_if(|then| then.sent_bytes != now.sent_bytes || now.remaining_bytes < then.remaining_bytes);
         let timeout_ms = if now.sent_bytes == 0 { FIRST_SILENCE_MS } else { SILENCE_MS };
         if now.elapsed_ms.saturating_sub(self.moved.get_or_insert(*now).elapsed_ms) >= timeout_ms {
             return Advice::GiveUp(format!("nothing reached the target for {} s", timeout_ms / 1000));
@@ -119,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_dead_link_ends_it() {
-        let advice = run(|second| (1, second.min(10) * GIB, GIB));
+        let advice = run(|second| (1, second.min(10) * GIB, GIB + second));
         assert!(matches!(&advice[..], [(40, Advice::GiveUp(why))] if why.contains("30 s")), "{advice:?}");
     }
 }

@@ -76,7 +76,10 @@ async fn advance(
     }
     match deps.hypervisor.mirror_disk(guest, &mirror).await {
         Ok(MirrorProgress::Done) => Ok(None),
-        Ok(MirrorProgress::Percent(percent)) => Ok(Some((percent, String::new()))),
+        Ok(MirrorProgress::Percent(percent)) => {
+            let throttled = deps.hypervisor.adjust_write_throttle(guest).await;
+            Ok(Some((percent, throttled.err().map(|error| error.to_string()).unwrap_or_default())))
+        }
         // QEMU continues while libvirt restarts.
         Err(error @ (HypervisorError::Deadline { .. } | HypervisorError::Unreachable { .. })) => {
             Ok(Some((0, error.to_string())))

@@ -143,7 +143,9 @@ impl Agent {
         let is_changed = vm
             .current_observation()
             .is_some_and(|seen| ![0, vm.spec.devices_checksum()].contains(&seen.applied_devices));
-        let knows_before = self.memories.get(&uid).is_some_and(|memory| memory.changes.knows_before());
+        let changes = self.memories.get(&uid).map(|memory| &memory.changes);
+        let knows_before = changes.is_some_and(|changes| changes.knows_before());
+        let is_applied = changes.is_some_and(|changes| changes.is_applied(&wanted));
         let mut unfound = vm.unfound_disks.clone();
         // Below this level, the state does not say which disks a guest was found with.
         if self.view.level < feature::FOUND_DISKS && vm.confirmed > 0 && !knows_before {
@@ -155,7 +157,7 @@ impl Agent {
             volumes: volumes.collect(),
             has_own_xml: !vm.spec.raw_xml.is_empty(),
             seed: deps.settings.seed(vm).map(|path| DiskSource::RawFile { path }),
-            changes_cds: is_changed || knows_before,
+            changes_cds: is_changed || (knows_before && !is_applied),
             unfound,
         };
         let ceph = self.prepare_ceph(vm);
@@ -323,9 +325,16 @@ impl Agent {
                 memory.nics.looked(wanted, problem, now);
                 memory.facts.pci = addresses;
             }
-            GuestDone::DiskMoved(report) => (memory.doing, memory.disk_moved) = (None, Some(report)),
-            GuestDone::Sent(task, outcome) => memory.finish_sending(task, outcome),
+            GuestDone::DiskMoved(report) => {
+                memory.changes.may_be_throttled = true;
+                (memory.doing, memory.disk_moved) = (None, Some(report))
+            }
+            GuestDone::Sent(task, outcome) => {
+                memory.changes.may_be_throttled = true;
+                memory.finish_sending(task, outcome)
+            }
             GuestDone::Watched(task, failure) => {
+                memory.changes.may_be_throttled = true;
                 memory.sending = failure.map(|why| (task, Sending::Failed(why)))
             }
         }

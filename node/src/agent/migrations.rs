@@ -22,6 +22,7 @@ struct Watch {
     hypervisor: Arc<dyn Hypervisor>,
     payload: Arc<Mutex<HeartbeatPayload>>,
     convergence: Convergence,
+    copies_disks: bool,
     /// Why the migration is being cancelled.
     failure: Option<String>,
 }
@@ -36,6 +37,7 @@ impl Watch {
         let progress = WorkProgress { task: self.task.clone(), percent: at.percent(), text };
         self.payload.lock().progress.insert(self.task.clone(), progress);
         let done = match self.convergence.advise(&at) {
+            Advice::GoOn if self.copies_disks => self.hypervisor.adjust_write_throttle(uid).await,
             Advice::GoOn => Ok(()),
             Advice::Pause(milliseconds) => {
                 tracing::info!(%uid, milliseconds, "the migration makes no progress; allowing a longer pause");
@@ -66,6 +68,7 @@ impl Agent {
             hypervisor: self.deps.hypervisor.clone(),
             payload: self.payload.clone(),
             convergence: Convergence::new(vm.spec.migration_max_downtime_ms),
+            copies_disks: vm.migration.as_ref().is_some_and(|migration| !migration.copies.is_empty()),
             failure: None,
         }
     }

@@ -341,6 +341,11 @@ impl Hypervisor for FakeHypervisor {
         }))
     }
 
+    /// Copies of this model take a fixed time.
+    async fn adjust_write_throttle(&self, _: Uid) -> Result<(), HypervisorError> {
+        self.reach("adjust the throttle of its writes").await
+    }
+
     /// Transfers of this model take a fixed time.
     async fn set_migration_pause(&self, _: Uid, _: u32) -> Result<(), HypervisorError> {
         self.reach("set the migration's pause").await

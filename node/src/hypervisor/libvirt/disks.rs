@@ -1,6 +1,6 @@
 //! Adds disks to a running guest, removes them, and changes its CDs. Only the running domain is changed, as for NICs.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 
 use pvc_model::Uid;
 use virt::domain::Domain;
@@ -37,16 +37,28 @@ pub(super) fn detach(domain: &Domain, uid: Uid, disk: &DiskSource) -> Result<(),
 pub(super) fn limit(domain: &Domain, uid: Uid, disk: &ResolvedDisk) -> Result<(), CallError> {
     let found = described(uid, xml::disk_limits(&domain.get_xml_desc(0)?, &disk.source))?;
     let Some((target, _)) = found.filter(|(_, limits)| *limits != disk.limits) else { return Ok(()) };
-    let target = CString::new(target).unwrap_or_default();
-    let (mut params, mut count, mut capacity) = (std::ptr::null_mut(), 0, 0);
     let limits = [
         (c"total_bytes_sec", disk.limits.bytes_per_second),
         (c"total_iops_sec", disk.limits.operations_per_second.into()),
     ];
+    set_limits(domain, &target, &limits)
+}
+
+/// Undoes limits that were set in QEMU alone. With any one limit, libvirt sends all that its definition has.
+pub(super) fn restore_limits(domain: &Domain, uid: Uid) -> Result<(), CallError> {
+    for disk in list(domain, uid)?.iter().filter(|disk| !disk.cdrom) {
+        set_limits(domain, &disk.target, &[(c"size_iops_sec", 0)])?;
+    }
+    Ok(())
+}
+
+fn set_limits(domain: &Domain, target: &str, limits: &[(&CStr, u64)]) -> Result<(), CallError> {
+    let target = CString::new(target).unwrap_or_default();
+    let (mut params, mut count, mut capacity) = (std::ptr::null_mut(), 0, 0);
     // SAFETY: libvirt allocates the parameters, and they are freed after their last use. The texts end in NUL.
     unsafe {
         for (name, limit) in limits {
-            sys::virTypedParamsAddULLong(&mut params, &mut count, &mut capacity, name.as_ptr(), limit);
+            sys::virTypedParamsAddULLong(&mut params, &mut count, &mut capacity, name.as_ptr(), *limit);
         }
         let set = sys::virDomainSetBlockIoTune(domain.as_ptr(), target.as_ptr(), params, count, LIVE);
         let result = if set < 0 { Err(virt::error::Error::last_error().into()) } else { Ok(()) };

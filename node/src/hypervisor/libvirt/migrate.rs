@@ -199,8 +199,8 @@ fn prepare(
         if keeps_holes {
             params.text(sys::VIR_MIGRATE_PARAM_MIGRATE_DISKS_DETECT_ZEROES, disk).map_err(failed)?;
         }
-        // The guest waits for the copy of each write, so that the migration ends however much it writes.
-        flags |= sys::VIR_MIGRATE_NON_SHARED_DISK | sys::VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES;
+        // No synchronous writes: see `write_throttle`.
+        flags |= sys::VIR_MIGRATE_NON_SHARED_DISK;
         params.text(sys::VIR_MIGRATE_PARAM_MIGRATE_DISKS, disk).map_err(failed)?;
     }
     if order.auto_converge {

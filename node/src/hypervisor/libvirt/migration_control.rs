@@ -51,8 +51,8 @@ impl Libvirt {
         if matches!(ended, Ok(true)) {
             return Ok(());
         }
-        // QEMU waits for the requests that a hung disk on the target has accepted, and the guest's writes wait with it. This needs
-        // no answer of its monitor, which may wait too.
+        // QEMU waits for the requests that a hung disk on the target has accepted. This needs no answer of its monitor, which
+        // may wait too.
         let name = match self.ask("find the guest", move |c| Ok(find(c, uid)?.get_name()?)).await {
             Err(HypervisorError::NoSuchGuest { .. }) => return Ok(()),
             name => name?,

@@ -8,10 +8,14 @@ use std::time::Duration;
 
 use pvc_model::Uid;
 use pvc_model::disk_move::DiskMovePhase;
+use serde_json::json;
+use tokio::time::Instant;
 use virt::domain::Domain;
 use virt::error::{Error, ErrorNumber};
 use virt::sys;
 
+use super::mirror_jobs::{self, Job};
+use super::qmp;
 use super::threads::CallError;
 use crate::hypervisor::xml::{self, MirrorJob};
 use crate::hypervisor::{DiskMirror, HypervisorError, MirrorProgress};
@@ -25,6 +29,8 @@ const ELEMENT: c_int = sys::VIR_DOMAIN_METADATA_ELEMENT as c_int;
 const LIVE: u32 = sys::VIR_DOMAIN_AFFECT_LIVE;
 /// libvirt learns of a failed job by an event.
 const EVENT_DELAY: Duration = Duration::from_millis(100);
+/// After this, the guest stays paused and the next call goes on.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// QEMU rounds the size of a file up to this.
 const SECTOR_BYTES: u64 = 512;
 
@@ -42,7 +48,7 @@ pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<
         (DiskMovePhase::Copying, None) => return Err(refused("the guest does not have it")),
         // A recovery or a restore of the cluster has forgotten the task of this job. Its copy is not this task's, which is still blank.
         (DiskMovePhase::Copying, Some((target, MirrorJob::Running | MirrorJob::Ready))) if !is_own => {
-            end(domain, &target, 0)?;
+            mirror_jobs::cancel_move(domain, &target)?;
             release(domain, &mark)?;
             return Ok(MirrorProgress::Percent(0));
         }
@@ -69,19 +75,11 @@ pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<
         }
         (DiskMovePhase::Copying, Some((target, MirrorJob::Running))) => {
             limit(domain, &target, mirror)?;
-            let (done, all) = position(domain, &target)?;
-            let percent = (u128::from(done) * 100).checked_div(all.into()).unwrap_or(0);
-            return Ok(MirrorProgress::Percent(percent.min(99) as u8));
+            let job = mirror_jobs::of_move(domain, &target)?;
+            return Ok(MirrorProgress::Percent(job.map_or(0, |job| job.percent())));
         }
         (DiskMovePhase::Copying, Some((target, MirrorJob::Ready))) => {
-            // The guest's flushes don't reach the copy, but a pause flushes both.
-            if domain.get_state()?.0 == sys::VIR_DOMAIN_RUNNING {
-                set_mark(domain, mirror, " paused=\"yes\"")?;
-                domain.suspend()?;
-            }
-            std::thread::sleep(EVENT_DELAY);
-            let (done, all) = position(domain, &target)?;
-            let is_equal = done == all && matches!(read()?, Some((_, MirrorJob::Ready)));
+            let is_equal = drain(domain, &target, mirror)? && matches!(read()?, Some((_, MirrorJob::Ready)));
             return Ok(if is_equal { MirrorProgress::Done } else { MirrorProgress::Percent(99) });
         }
         // It must not write to the old data again. It restarts with the copy, which is complete.
@@ -90,13 +88,13 @@ pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<
             return Ok(MirrorProgress::Done);
         }
         (DiskMovePhase::Switching, Some((target, _))) => {
-            end(domain, &target, sys::VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT)?;
+            pivot(domain, &target)?;
             if read()?.is_some() {
                 return Err(refused("QEMU has not switched to the copy"));
             }
         }
         (DiskMovePhase::Aborting, Some((target, MirrorJob::Running | MirrorJob::Ready))) => {
-            end(domain, &target, 0)?
+            mirror_jobs::cancel_move(domain, &target)?
         }
         (DiskMovePhase::Switching | DiskMovePhase::Aborting, _) => {}
     }
@@ -114,7 +112,7 @@ pub(super) fn end_forgotten(domain: &Domain) -> Result<(), CallError> {
     let targets =
         xml::mirrored_targets(&domain.get_xml_desc(0)?).map_err(|error| refused(&error.to_string()))?;
     for target in targets {
-        end(domain, &target, 0)?;
+        mirror_jobs::cancel_move(domain, &target)?;
     }
     release(domain, &mark)
 }
@@ -156,10 +154,8 @@ fn start(domain: &Domain, uid: Uid, target: &str, mirror: &DiskMirror) -> Result
     let copy = xml::mirror_target(&mirror.to)
         .map_err(|source| CallError::Said(HypervisorError::Render { uid, source }))?;
     let (target, copy) = (CString::new(target).unwrap_or_default(), CString::new(copy).unwrap_or_default());
-    // With synchronous writes, the copy ends however fast the guest writes.
-    let flags = sys::VIR_DOMAIN_BLOCK_COPY_REUSE_EXT
-        | sys::VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB
-        | sys::VIR_DOMAIN_BLOCK_COPY_SYNCHRONOUS_WRITES;
+    // No synchronous writes: see `write_throttle`.
+    let flags = sys::VIR_DOMAIN_BLOCK_COPY_REUSE_EXT | sys::VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB;
     // SAFETY: the domain is alive, and both texts end in NUL. There are no parameters.
     check(unsafe {
         sys::virDomainBlockCopy(
@@ -182,20 +178,39 @@ fn limit(domain: &Domain, target: &str, mirror: &DiskMirror) -> Result<(), CallE
 }
 
 /// Returns when the job has ended.
-fn end(domain: &Domain, target: &str, flags: u32) -> Result<(), CallError> {
+fn pivot(domain: &Domain, target: &str) -> Result<(), CallError> {
+    let flags = sys::VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT;
     let target = CString::new(target).unwrap_or_default();
     // SAFETY: the domain is alive, and the text ends in NUL.
     check(unsafe { sys::virDomainBlockJobAbort(domain.as_ptr(), target.as_ptr(), flags) })
 }
 
-/// The bytes that are copied, and all bytes.
-fn position(domain: &Domain, target: &str) -> Result<(u64, u64), CallError> {
-    let target = CString::new(target).unwrap_or_default();
-    let mut info = sys::virDomainBlockJobInfo { type_: 0, bandwidth: 0, cur: 0, end: 0 };
-    // SAFETY: the domain is alive, the text ends in NUL, and `info` outlives the call.
-    let found = unsafe { sys::virDomainGetBlockJobInfo(domain.as_ptr(), target.as_ptr(), &mut info, 0) };
-    check(found)?;
-    Ok(if found == 0 { (0, 1) } else { (info.cur, info.end) })
+/// Pauses the guest when little is left. Returns whether the copy is equal and flushed.
+fn drain(domain: &Domain, target: &str, mirror: &DiskMirror) -> Result<bool, CallError> {
+    let job = || mirror_jobs::of_move(domain, target);
+    if !job()?.is_some_and(|job| job.has_caught_up()) {
+        return Ok(false);
+    }
+    // libvirt can't pause a guest that sleeps.
+    super::lifecycle::wake(domain)?;
+    if domain.get_state()?.0 == sys::VIR_DOMAIN_RUNNING {
+        set_mark(domain, mirror, " paused=\"yes\"")?;
+        domain.suspend()?;
+    }
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
+    while domain.get_state()?.0 == sys::VIR_DOMAIN_PAUSED && Instant::now() < deadline {
+        let Some(before) = job()?.filter(Job::is_idle) else {
+            std::thread::sleep(mirror_jobs::POLL_INTERVAL);
+            continue;
+        };
+        // The guest's flushes don't reach the copy. This flushes both, also if the guest is paused already, and wakes the job.
+        qmp::call(domain, "stop", json!({}))?;
+        std::thread::sleep(EVENT_DELAY);
+        if job()? == Some(before) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn set_mark(domain: &Domain, mirror: &DiskMirror, attributes: &str) -> Result<(), CallError> {

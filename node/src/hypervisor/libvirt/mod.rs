@@ -26,6 +26,7 @@ mod migrate;
 mod migration_control;
 mod migration_sockets;
 mod mirror;
+mod mirror_jobs;
 mod monitors;
 mod nics;
 mod ownership;
@@ -36,6 +37,7 @@ mod system_disk;
 mod threads;
 mod view;
 mod views;
+mod write_throttle;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -121,6 +123,7 @@ pub struct Libvirt {
     views: Arc<Mutex<HashSet<(Uid, Name)>>>,
     /// The CPU models that QEMU has called usable.
     cpu_models: Mutex<Vec<String>>,
+    write_throttle: write_throttle::WriteThrottle,
 }
 
 impl Libvirt {
@@ -141,6 +144,7 @@ impl Libvirt {
             held: Arc::default(),
             views: Arc::default(),
             cpu_models: Mutex::default(),
+            write_throttle: write_throttle::WriteThrottle::default(),
         }
     }
 
@@ -295,6 +299,15 @@ impl Hypervisor for Libvirt {
             mirror::advance(&find(c, uid)?, uid, &mirror)
         };
         self.threads.run(mirror::REQUEST, self.terms(self.config.long_deadline, true), advance).await
+    }
+
+    async fn adjust_write_throttle(&self, uid: Uid) -> Result<(), HypervisorError> {
+        const REQUEST: &str = "adjust the throttle of its writes";
+        self.await_monitor(REQUEST, uid, self.config.deadline).await?;
+        let throttle = self.write_throttle.clone();
+        let adjust = move |c: &Arc<Connection>| throttle.adjust(&find(c, uid)?, uid);
+        let terms = Terms { suspects: false, ..self.terms(self.config.deadline, false) };
+        self.threads.run(REQUEST, terms, adjust).await
     }
 
     async fn limit_disk(&self, uid: Uid, disk: &ResolvedDisk) -> Result<(), HypervisorError> {

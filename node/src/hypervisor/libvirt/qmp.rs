@@ -1,5 +1,6 @@
 //! Commands to a guest's QEMU for what libvirt has no call.
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 use virt::domain::Domain;
 
@@ -9,7 +10,7 @@ use crate::hypervisor::HypervisorError;
 pub(super) const REQUEST: &str = "keep a view of the disks";
 
 /// A node of QEMU's block layer.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Block {
     pub node: String,
     /// The QOM path of the device that uses it. Only from [`blocks`].
@@ -18,6 +19,20 @@ pub(super) struct Block {
     pub size: u64,
     /// The newest first.
     pub bitmaps: Vec<String>,
+    pub limits: Limits,
+}
+
+/// The throttle of a device. 0: no limit.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Limits {
+    pub bps: u64,
+    pub bps_rd: u64,
+    pub bps_wr: u64,
+    pub iops: u64,
+    pub iops_rd: u64,
+    pub iops_wr: u64,
+    pub iops_size: u64,
 }
 
 pub(super) fn refused(detail: impl ToString) -> CallError {
@@ -57,6 +72,7 @@ fn block(node: &Value, device: &str) -> Option<Block> {
             .flatten()
             .filter_map(|it| text(&it["name"]))
             .collect(),
+        limits: Limits::deserialize(node).ok()?,
     })
 }
 
