@@ -1,4 +1,4 @@
-"""Backups and snapshots with QEMU and libvirt of the Debian release that this machine does not have."""
+"""Backups, snapshots and mirrors with QEMU and libvirt of the Debian release that this machine does not have."""
 
 from pathlib import Path
 
@@ -27,3 +27,7 @@ def test_backups_in_the_other_release(shard):
 
 def test_a_snapshot_with_memory_in_the_other_release():
     run_in_other_release("tests/cluster/test_operations_that_meet.py", "resumes_the_saved_memory")
+
+
+def test_busy_disks_in_the_other_release():
+    run_in_other_release("tests/cluster/test_busy_disks.py", "not same-daemon")
