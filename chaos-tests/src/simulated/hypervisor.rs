@@ -212,6 +212,10 @@ impl Hypervisor for Watched {
         self.pause.hold(self.inner.adjust_write_throttle(uid)).await
     }
 
+    async fn lift_write_throttle(&self, uid: Uid) -> Result<(), HypervisorError> {
+        self.pause.hold(self.inner.lift_write_throttle(uid)).await
+    }
+
     async fn set_migration_pause(&self, uid: Uid, milliseconds: u32) -> Result<(), HypervisorError> {
         self.pause.hold(self.inner.set_migration_pause(uid, milliseconds)).await
     }

@@ -261,6 +261,6 @@ async fn give_disks(
         }
         problems.extend(changed.err().map(|error| format!("disk {}: {error}", disk.volume)));
     }
-    problems.extend(hypervisor.adjust_write_throttle(uid).await.err().map(|error| error.to_string()));
+    problems.extend(hypervisor.lift_write_throttle(uid).await.err().map(|error| error.to_string()));
     if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
 }

@@ -74,6 +74,10 @@ async fn advance(
     {
         return Ok(Some((0, text)));
     }
+    if disk_move.phase == DiskMovePhase::Aborting {
+        // A hung target delays the end. After a failure, the next change of the guest tries again.
+        drop(deps.hypervisor.lift_write_throttle(guest).await);
+    }
     match deps.hypervisor.mirror_disk(guest, &mirror).await {
         Ok(MirrorProgress::Done) => Ok(None),
         Ok(MirrorProgress::Percent(percent)) => {

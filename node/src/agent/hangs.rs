@@ -28,7 +28,7 @@ const IO_ERRORS: &str =
     "its disk has returned I/O errors, so it may be unable to write; repair the storage, then restart the VM";
 
 /// The VM is not blocked, because its host must not be fenced for a copy.
-const HUNG_COPY: &str = "its writes wait for the move of its disk, whose target pool does not answer";
+const HUNG_COPY: &str = "the move of its disk waits for a target pool that does not answer";
 
 const LOW_MEMORY: &str = "it has almost no available memory, so the kernel may soon kill a guest";
 pub(super) const NO_KVM: &str = "it has no /dev/kvm: enable virtualization in its BIOS or UEFI settings";

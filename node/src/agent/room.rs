@@ -1,5 +1,5 @@
 //! Keeps the copies that QEMU makes within the [`Room`] of their pool. A full pool stops the writes of all its guests. In Ceph and LVM
-//! it also blocks the copy, which then can't be aborted, and the guest that waits for it.
+//! it also blocks the copy, which then can't be aborted.
 //!
 //! QEMU does not ask before it writes, so a copy must end while there is still room. A pool that does not answer ends none.
 //! Ceph reports its free space late, so a copy into it is throttled as the pool fills. Otherwise it would be aborted with much room left.

@@ -449,8 +449,10 @@ pub trait Hypervisor: Send + Sync + 'static {
     async fn mirror_disk(&self, uid: Uid, mirror: &DiskMirror) -> Result<MirrorProgress, HypervisorError>;
 
     /// Slows down a guest that writes faster than a move or a migration copies its disks. Call it about every second meanwhile.
-    /// Without such a copy, it gives the guest its full speed back.
     async fn adjust_write_throttle(&self, uid: Uid) -> Result<(), HypervisorError>;
+
+    /// Gives the guest its full speed back, if it is throttled. Not during a migration.
+    async fn lift_write_throttle(&self, uid: Uid) -> Result<(), HypervisorError>;
 
     /// Sets the I/O limits of a disk, if the guest has it.
     async fn limit_disk(&self, uid: Uid, disk: &ResolvedDisk) -> Result<(), HypervisorError>;

@@ -346,6 +346,10 @@ impl Hypervisor for FakeHypervisor {
         self.reach("adjust the throttle of its writes").await
     }
 
+    async fn lift_write_throttle(&self, _: Uid) -> Result<(), HypervisorError> {
+        self.reach("lift the throttle of its writes").await
+    }
+
     /// Transfers of this model take a fixed time.
     async fn set_migration_pause(&self, _: Uid, _: u32) -> Result<(), HypervisorError> {
         self.reach("set the migration's pause").await

@@ -1,6 +1,6 @@
 //! Ends the TCP connections of a migration whose target does not answer.
 //!
-//! QEMU holds its global lock during the last step, and before that, a guest's writes wait for the copy of its local disks. If the link
+//! QEMU holds its global lock during the last step, and before that, it waits for the requests that copy local disks. If the link
 //! fails, not even a cancellation helps until TCP gives up after a quarter of an hour. Neither QEMU nor libvirt has a setting for this. A
 //! timeout is safe: the target starts the guest only when the source's libvirtd has reported success.
 

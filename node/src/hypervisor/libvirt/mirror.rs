@@ -187,26 +187,40 @@ fn pivot(domain: &Domain, target: &str) -> Result<(), CallError> {
 
 /// Pauses the guest when little is left. Returns whether the copy is equal and flushed.
 fn drain(domain: &Domain, target: &str, mirror: &DiskMirror) -> Result<bool, CallError> {
-    let job = || mirror_jobs::of_move(domain, target);
-    if !job()?.is_some_and(|job| job.has_caught_up()) {
+    if !mirror_jobs::of_move(domain, target)?.is_some_and(|job| job.has_caught_up()) {
         return Ok(false);
     }
+    // QEMU ignores the errors of a pause's flush. Linux reports them to each descriptor that was open by then.
+    let unflushed = |error| refused(&format!("the copy could not be flushed: {error}"));
+    let copy = match &mirror.to {
+        DiskSource::RawFile { path } | DiskSource::Block { path } => {
+            Some(File::open(path).map_err(unflushed)?)
+        }
+        DiskSource::Rbd(_) => None,
+    };
     // libvirt can't pause a guest that sleeps.
     super::lifecycle::wake(domain)?;
     if domain.get_state()?.0 == sys::VIR_DOMAIN_RUNNING {
         set_mark(domain, mirror, " paused=\"yes\"")?;
         domain.suspend()?;
     }
+    let is_equal = flush_when_idle(domain, target)?;
+    copy.map_or(Ok(()), |copy| copy.sync_data()).map_err(unflushed)?;
+    Ok(is_equal)
+}
+
+/// False: the mirror is not idle yet, or the guest is not paused.
+fn flush_when_idle(domain: &Domain, target: &str) -> Result<bool, CallError> {
     let deadline = Instant::now() + DRAIN_TIMEOUT;
     while domain.get_state()?.0 == sys::VIR_DOMAIN_PAUSED && Instant::now() < deadline {
-        let Some(before) = job()?.filter(Job::is_idle) else {
+        let Some(before) = mirror_jobs::of_move(domain, target)?.filter(Job::is_idle) else {
             std::thread::sleep(mirror_jobs::POLL_INTERVAL);
             continue;
         };
         // The guest's flushes don't reach the copy. This flushes both, also if the guest is paused already, and wakes the job.
         qmp::call(domain, "stop", json!({}))?;
         std::thread::sleep(EVENT_DELAY);
-        if job()? == Some(before) {
+        if mirror_jobs::of_move(domain, target)? == Some(before) {
             return Ok(true);
         }
     }

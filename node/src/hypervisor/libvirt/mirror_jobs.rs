@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
+use tokio::time::Instant;
 use virt::domain::Domain;
 
 use super::qmp::{self, Block};
@@ -11,6 +12,7 @@ use super::threads::CallError;
 
 /// So much can be copied while the guest is paused.
 const BACKLOG_BYTES_MAX: u64 = 16 << 20;
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -67,7 +69,11 @@ pub(super) fn of_move(domain: &Domain, target: &str) -> Result<Option<Job>, Call
 pub(super) fn cancel_move(domain: &Domain, target: &str) -> Result<(), CallError> {
     let Some(job) = of_move(domain, target)? else { return Ok(()) };
     qmp::call(domain, "job-cancel", json!({"id": job.id}))?;
+    let deadline = Instant::now() + CANCEL_TIMEOUT;
     while of_move(domain, target)?.is_some() {
+        if Instant::now() >= deadline {
+            return Err(qmp::refused("the cancelled copy of a disk has not ended yet; its target may hang"));
+        }
         std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())

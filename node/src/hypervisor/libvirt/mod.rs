@@ -310,6 +310,13 @@ impl Hypervisor for Libvirt {
         self.threads.run(REQUEST, terms, adjust).await
     }
 
+    async fn lift_write_throttle(&self, uid: Uid) -> Result<(), HypervisorError> {
+        const REQUEST: &str = "lift the throttle of its writes";
+        self.await_monitor(REQUEST, uid, self.config.deadline).await?;
+        let throttle = self.write_throttle.clone();
+        self.change_guest(REQUEST, uid, move |domain| throttle.lift(domain, uid)).await
+    }
+
     async fn limit_disk(&self, uid: Uid, disk: &ResolvedDisk) -> Result<(), HypervisorError> {
         let disk = disk.clone();
         self.change_guest("limit a disk", uid, move |domain| disks::limit(domain, uid, &disk)).await

@@ -36,7 +36,7 @@ pub(super) struct Limits {
 }
 
 pub(super) fn refused(detail: impl ToString) -> CallError {
-    CallError::Said(HypervisorError::Refused { request: REQUEST, detail: detail.to_string() })
+    CallError::Said(HypervisorError::Refused { request: "work on the disks", detail: detail.to_string() })
 }
 
 pub(super) fn call(domain: &Domain, command: &str, arguments: Value) -> Result<Value, CallError> {
