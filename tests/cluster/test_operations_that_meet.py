@@ -3,7 +3,6 @@
 import ipaddress
 import json
 import os
-import shutil
 import signal
 from pathlib import Path
 
