@@ -23,7 +23,8 @@ class Consoles:
             self.counts[boot] = [int(count) for count in counts]
 
     def writes(self, vm: str) -> list[tuple[int, str]]:
-        return [(int(number), boot) for number, boot in re.findall(r"written (\d+) (\w+)\s", self.logs.get(vm, ""))]
+        """A power-off may cut a line, and the next boot's first one follows it."""
+        return [(int(number), boot) for number, boot in re.findall(r"written (\d+) ([0-9a-f]{8})", self.logs.get(vm, ""))]
 
     def rewind(self, before: State, seen: State, vms: set[str]) -> None:
         known = {boot for vm in before.vms.values() for boot in vm.disks[ROOT].journal} | self.rewound
