@@ -156,7 +156,7 @@ pub fn report_of(vm: &Vm, phase: ObservedPhase, reason: &str) -> VmReport {
         restarts: 0,
         since: Timestamp(0),
         removed_disks: Default::default(),
-        applied_devices: 0,
+        applied_devices: if phase == ObservedPhase::Running { vm.spec.devices_checksum() } else { 0 },
         paused: false,
         forced_off: false,
         start_refused: false,
