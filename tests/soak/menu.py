@@ -18,6 +18,7 @@ DISKS_MAX = 3
 # The weight of an operation that does not suit the VM's power state. It matters in a pair.
 UNSUITABLE = 0.05
 ROLLBACK = ("vm snapshot rollback",)
+REMOVAL = ("vm remove",)
 RESTORES_IN_PLACE = ("backup restore --replace", "backup restore --instant")
 
 KINDS = [
@@ -100,17 +101,18 @@ class Menu:
         vm, new, on, off = self.name, self.new, self.if_power(True), self.if_power(False)
         yield Operation("vm start", f"vm start {vm}", partial(State.power, vm=vm, is_on=True), 4 * off * self.may_start())
         has_backup = any(saved.uid == self.vm["meta"]["uid"] for saved in self.saved.values())
-        need_it_off = ROLLBACK * bool(self.state.vms[vm].snapshots) + RESTORES_IN_PLACE * has_backup
+        is_spare = len(self.state.vms) > 1
+        need_it_off = ROLLBACK * bool(self.state.vms[vm].snapshots) + RESTORES_IN_PLACE * has_backup + REMOVAL * is_spare
         for kind in ("vm stop", "vm shutdown"):
             yield Operation(kind, f"{kind} {vm}", partial(State.power, vm=vm, is_on=False), on, prepares=need_it_off)
         yield Operation("vm restart", f"vm restart {vm}", weight=on)
         yield Operation("vm migrate", f"vm migrate {vm} --method live", weight=3 * on)
         yield Operation("vm migrate --method shutdown", f"vm migrate {vm} --method shutdown", weight=on)
         yield Operation("node flush", f"node flush {self.node}", weight=on)
-        yield Operation("vm clone", f"vm clone {vm} {new}", partial(State.clone, vm=vm, name=new), self.has_room())
+        clone = partial(State.clone, vm=vm, name=new)
+        yield Operation("vm clone", f"vm clone {vm} {new}", clone, self.has_room(), prepares=() if is_spare else REMOVAL)
         yield Operation("vm rename", f"vm rename {vm} {new}", partial(State.rename, vm=vm, name=new), off)
-        is_spare = len(self.state.vms) > 1
-        yield Operation("vm remove", f"vm remove {vm} --attached-volumes", partial(State.remove, vm=vm), off * is_spare)
+        yield Operation("vm remove", f"vm remove {vm} --attached-volumes", partial(State.remove, vm=vm), 3 * off * is_spare)
         save = partial(State.save, vm=vm, label=new)
         yield Operation("backup create", f"backup create {vm}", save, 2, saves=new, prepares=() if has_backup else RESTORES_IN_PLACE)
         yield Operation("vm export", f"vm export {vm} {new}", save, saves=new)
