@@ -54,7 +54,9 @@ pub(super) fn restore_limits(domain: &Domain, uid: Uid) -> Result<(), CallError>
 
 fn set_limits(domain: &Domain, target: &str, limits: &[(&CStr, u64)]) -> Result<(), CallError> {
     let target = CString::new(target).unwrap_or_default();
-    let (mut params, mut count, mut capacity) = (std::ptr::null_mut(), 0, 0);
+    let mut params = std::ptr::null_mut();
+    let mut count = 0;
+    let mut capacity = 0;
     // SAFETY: libvirt allocates the parameters, and they are freed after their last use. The texts end in NUL.
     unsafe {
         for (name, limit) in limits {

@@ -21,7 +21,7 @@ use super::threads::CallError;
 
 /// The unit that a mirror copies.
 const CHUNK_BYTES: u64 = 64 << 10;
-/// The throttle counts a larger write as several. The odd size tells it from a limit in a VM's own XML.
+/// QEMU's `iops_size`: a larger write counts as several requests. The extra byte marks the limit as ours, not one from a VM's own XML.
 const WRITE_BYTES: u64 = CHUNK_BYTES + 1;
 const LIMIT_MAX: u64 = 10_000_000;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(3);
