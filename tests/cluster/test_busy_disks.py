@@ -1,7 +1,9 @@
 """Moves and migrations of a disk that its guest writes to as fast as it can."""
 
 import json
+import os
 import re
+import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -39,11 +41,17 @@ done
 """
 
 
-def start_writer(start_cluster, guest, disk_mib=320, span_mib=64):
-    hosts = start_cluster("--hosts 2")
+def add_local_pool(hosts, name, small_on=None):
     for host in ("hv1", "hv2"):
-        hosts.local(f"exec {host} mkdir /var/lib/pvc/own")
-    pvc("storage pool add own --local-directory /var/lib/pvc/own")
+        hosts.local(f"exec {host} mkdir /var/lib/pvc/{name}")
+    if small_on:
+        hosts.local(f"exec {small_on} mount -t tmpfs -o size=800M small /var/lib/pvc/{name}")
+    pvc(f"storage pool add {name} --local-directory /var/lib/pvc/{name}")
+
+
+def start_writer(start_cluster, guest, disk_mib=320, span_mib=64, small_on=None):
+    hosts = start_cluster("--hosts 2")
+    add_local_pool(hosts, "own", small_on)
     pvc(f"cluster set --migration-bandwidth {MIB_PER_SECOND}M")
     make_disk("db", disk_mib * MIB, 300, MIB)
     volume("import db db --raw --pool own --node hv1")
@@ -51,11 +59,11 @@ def start_writer(start_cluster, guest, disk_mib=320, span_mib=64):
     return hosts
 
 
-def begin_move(hosts):
+def begin_move(hosts, pool="shared"):
     slow_down = f"until virsh blockjob db vda --bandwidth {MIB_PER_SECOND}; do :; done"
     with ThreadPoolExecutor() as threads:
         slowed = threads.submit(command, *hosts.command.split(), "exec", "hv1", "--", "timeout", 50, "sh", "-c", slow_down)
-        task = volume("move db shared --no-wait")
+        task = volume(f"move db {pool} --no-wait")
         slowed.result()
     return task
 
@@ -98,6 +106,32 @@ def test_a_guest_outlives_the_cancellation_of_a_copy(start_cluster, guest, begin
         pvc(f"task cancel {task['meta']['name']}")
         assert ended(task)["state"] == "TASK_STATE_CANCELLED"
         assert_unharmed(hosts, "hv1")
+
+
+def assert_fails_when_full(hosts, task, host, pool):
+    """The daemon sleeps meanwhile. It would cancel the copy before QEMU fails."""
+    daemon = hosts.daemons()[host]
+    os.kill(daemon, signal.SIGSTOP)
+    try:
+        command(*hosts.command.split(), "exec", host, "--", "sh", "-c", f"! cat /dev/zero > /var/lib/pvc/{pool}/other")
+        wait_for("the mirror's failure", lambda: not monitor(hosts, "hv1", "query-block-jobs"), within=15)
+    finally:
+        os.kill(daemon, signal.SIGCONT)
+    task = ended(task)
+    assert task["state"] == "TASK_STATE_FAILED"
+    assert "full" in task["message"] or "No space left" in task["message"]
+    assert_unharmed(hosts, "hv1")
+
+
+def test_a_guest_outlives_a_move_into_a_pool_that_fills_up(start_cluster, guest):
+    hosts = start_writer(start_cluster, guest, span_mib=8)
+    add_local_pool(hosts, "small", small_on="hv1")
+    assert_fails_when_full(hosts, begin_move(hosts, "small"), "hv1", "small")
+
+
+def test_a_guest_outlives_a_migration_into_a_pool_that_fills_up(start_cluster, guest):
+    hosts = start_writer(start_cluster, guest, span_mib=8, small_on="hv2")
+    assert_fails_when_full(hosts, begin_migration(hosts), "hv2", "own")
 
 
 @pytest.mark.parametrize(("begin", "host"), [(begin_move, "hv1"), (begin_migration, "hv2")])

@@ -6,6 +6,7 @@ use pvc_model::Uid;
 use virt::domain::Domain;
 use virt::sys;
 
+use super::params::Params;
 use super::threads::CallError;
 use crate::hypervisor::{HypervisorError, LiveDisk, ResolvedDisk, xml};
 use crate::storage::DiskSource;
@@ -54,19 +55,15 @@ pub(super) fn restore_limits(domain: &Domain, uid: Uid) -> Result<(), CallError>
 
 fn set_limits(domain: &Domain, target: &str, limits: &[(&CStr, u64)]) -> Result<(), CallError> {
     let target = CString::new(target).unwrap_or_default();
-    let mut params = std::ptr::null_mut();
-    let mut count = 0;
-    let mut capacity = 0;
-    // SAFETY: libvirt allocates the parameters, and they are freed after their last use. The texts end in NUL.
-    unsafe {
-        for (name, limit) in limits {
-            sys::virTypedParamsAddULLong(&mut params, &mut count, &mut capacity, name.as_ptr(), *limit);
-        }
-        let set = sys::virDomainSetBlockIoTune(domain.as_ptr(), target.as_ptr(), params, count, LIVE);
-        let result = if set < 0 { Err(virt::error::Error::last_error().into()) } else { Ok(()) };
-        sys::virTypedParamsFree(params, count);
-        result
+    let mut params = Params::new();
+    for (name, limit) in limits {
+        params.number(name, *limit)?;
     }
+    // SAFETY: the domain and the parameters are alive, and the text ends in NUL.
+    let set = unsafe {
+        sys::virDomainSetBlockIoTune(domain.as_ptr(), target.as_ptr(), params.list, params.count, LIVE)
+    };
+    if set < 0 { Err(virt::error::Error::last_error().into()) } else { Ok(()) }
 }
 
 pub(super) fn change_cd(

@@ -3,7 +3,6 @@
 //! The two libvirt daemons do the migration between themselves (peer to peer, over TLS), so it continues when this
 //! daemon dies. The target gets a new description of the guest, which already has the stamp that is valid there.
 
-use std::ffi::CStr;
 use std::ffi::CString;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,6 +21,7 @@ use virt::sys;
 use super::connection::Connection;
 use super::events::Notices;
 use super::jobs::{self, Job};
+use super::params::Params;
 use super::threads::CallError;
 use crate::hypervisor::{MigrateError, MigrationOrder, MigrationReport, xml};
 use crate::storage::DiskSource;
@@ -263,64 +263,6 @@ fn url_host(address: &str) -> String {
     match address.parse::<IpAddr>() {
         Ok(IpAddr::V6(v6)) => format!("[{v6}]"),
         Ok(IpAddr::V4(_)) | Err(_) => address.to_owned(),
-    }
-}
-
-/// The parameters of a libvirt call, in libvirt's memory.
-struct Params {
-    list: sys::virTypedParameterPtr,
-    count: i32,
-    room: i32,
-}
-
-impl Params {
-    fn new() -> Self {
-        Params { list: std::ptr::null_mut(), count: 0, room: 0 }
-    }
-
-    fn text(&mut self, name: &CStr, value: &str) -> Result<(), Error> {
-        // XML and addresses contain no NUL. If one does, it is cut off there, and libvirt refuses it.
-        let value = CString::new(value.split('\0').next().unwrap_or("")).unwrap_or_default();
-        // SAFETY: list, count and room belong together; libvirt copies the value.
-        let added = unsafe {
-            sys::virTypedParamsAddString(
-                &mut self.list,
-                &mut self.count,
-                &mut self.room,
-                name.as_ptr(),
-                value.as_ptr(),
-            )
-        };
-        if added < 0 { Err(Error::last_error()) } else { Ok(()) }
-    }
-
-    fn integer(&mut self, name: &CStr, value: i32) -> Result<(), Error> {
-        // SAFETY: list, count and room belong together.
-        let added = unsafe {
-            sys::virTypedParamsAddInt(&mut self.list, &mut self.count, &mut self.room, name.as_ptr(), value)
-        };
-        if added < 0 { Err(Error::last_error()) } else { Ok(()) }
-    }
-
-    fn number(&mut self, name: &CStr, value: u64) -> Result<(), Error> {
-        // SAFETY: list, count and room belong together.
-        let added = unsafe {
-            sys::virTypedParamsAddULLong(
-                &mut self.list,
-                &mut self.count,
-                &mut self.room,
-                name.as_ptr(),
-                value,
-            )
-        };
-        if added < 0 { Err(Error::last_error()) } else { Ok(()) }
-    }
-}
-
-impl Drop for Params {
-    fn drop(&mut self) {
-        // SAFETY: libvirt's memory, freed once; an empty list is fine.
-        unsafe { sys::virTypedParamsFree(self.list, self.count) };
     }
 }
 

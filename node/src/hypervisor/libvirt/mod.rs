@@ -30,6 +30,7 @@ mod mirror_jobs;
 mod monitors;
 mod nics;
 mod ownership;
+mod params;
 mod qmp;
 mod screen;
 mod size;
