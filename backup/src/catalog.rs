@@ -29,7 +29,7 @@ const ADMIN_TAG: &str = "admin-only";
 const CREATED: &str = "created=";
 
 /// The fields of a snapshot file that PVC uses.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     pub time: Timestamp,
     pub tree: Id,
@@ -95,7 +95,7 @@ fn wire_time(time: Timestamp) -> pbjson_types::Timestamp {
 }
 
 /// Returns the backup's ID. `marks`: more tags.
-pub fn save(repository: &Repository, backup: &Backup, tree: Id, marks: Vec<String>) -> Result<String> {
+pub fn save(catalog: &Catalog, backup: &Backup, tree: Id, marks: Vec<String>) -> Result<String> {
     let values = [
         ("subject", &backup.subject),
         ("uid", &backup.subject_uid),
@@ -113,7 +113,19 @@ pub fn save(repository: &Repository, backup: &Backup, tree: Id, marks: Vec<Strin
         hostname: backup.subject.strip_prefix("vm/").unwrap_or(&backup.subject).to_owned(),
         tags: flags.chain(values).chain(disks).chain(marks).collect(),
     };
-    Ok(publish(repository, &snapshot, &backup.subject)?.to_hex().to_string())
+    // A new leader repeats a job whose result was not committed. The catalog is as old as this job, so the file is read again.
+    let repository = &catalog.repository;
+    let earlier =
+        catalog.mentioning(tree.to_hex().as_str()).into_iter().find(|entry| entry.snapshot == snapshot);
+    let id = match earlier {
+        Some(Entry { id, .. })
+            if matches!(repository.load::<Snapshot>(SNAPSHOTS, id)?, Content::Intact(_)) =>
+        {
+            id
+        }
+        _ => publish(repository, &snapshot, &backup.subject)?,
+    };
+    Ok(id.to_hex().to_string())
 }
 
 /// From now on, the backup is listed.
@@ -215,7 +227,7 @@ impl Catalog {
         fs::write(folder.join(CACHE_FILE), self.repository.cipher.seal_blob(lines.as_bytes()))
     }
 
-    /// The backups that have this text in a tag, and maybe some more. Newest first.
+    /// The backups that have this text in a tag or as their tree, and maybe some more. Newest first.
     pub fn mentioning(&self, text: &str) -> Vec<Entry> {
         let entry = |(&id, json): (&Id, &String)| {
             let snapshot = serde_json::from_str(json).ok()?;

@@ -75,7 +75,7 @@ pub fn store(repository: &Repository, job: StoreJob, channel: &mut Channel<'_>) 
     let Input::Approval(approval) = channel.receive()? else { return Err(Error::Protocol("no approval")) };
     blobs.packer.confirm()?;
     lock.confirm()?;
-    let id = catalog::save(repository, &backup, tree, marks)?;
+    let id = catalog::save(&catalog, &backup, tree, marks)?;
     let (read, stored) = (show_bytes(read_bytes), show_bytes(blobs.packer.stored_bytes));
     let mut summary = format!("backup {}: {read} read, {stored} stored", short(&id));
     let mut expiry_error = String::new();

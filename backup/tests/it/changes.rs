@@ -10,7 +10,7 @@ use pvc_proto::internal::v1::{DiskOrigin, JobResult, Parent, Unchanged};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use crate::vault::{Disk, MIB, Vault, approved};
+use crate::vault::{DAY, Disk, MIB, Vault, approved, files_in};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -33,6 +33,18 @@ fn store(
     let (result, outputs) = vault.write_marked(disk, vec![origin], Some(claim), approved("")).unwrap();
     let parent = |output| if let Output::Parents(mut parents) = output { parents.disks.pop() } else { None };
     (result, outputs.into_iter().find_map(parent).unwrap())
+}
+
+/// A new leader repeats the job whose result the old one has not committed.
+#[test]
+fn a_repeated_job_lists_its_backup_once() {
+    let mut vault = Vault::new();
+    let disk = Disk::new(0, 2 * MIB, &[(0, MIB)]);
+    let (first, _) = store(&mut vault, &disk, ("0", "0"), &[]);
+    vault.time -= DAY;
+    let (again, _) = store(&mut vault, &Disk::new(0, disk.size, &[]), ("0", "0"), &[0, 1]);
+    assert_eq!(again.id, first.id);
+    assert_eq!(files_in(&vault.path().join("snapshots")).len(), 1);
 }
 
 #[test]
