@@ -1,12 +1,12 @@
 //! The cluster's CA: which root signs, and which ones are trusted. All of it follows from this coordinator's folder of the CA and
 //! from the step of the roll that the cluster's state tells; [`super::roll`] takes the steps.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pvc_identity::{Ca, CaError, CaPin, Roots};
-use pvc_model::authority::{Roll, RollStep};
+use pvc_model::authority::{NodeRoots, Roll, RollStep};
 use pvc_model::node::NodeRole;
 use pvc_model::{Name, Rejection};
 use pvc_proto::internal::v1::{AuthorityRequest, AuthorityResponse, TakeAuthorityRequest};
@@ -18,22 +18,15 @@ use crate::status;
 
 /// What each node has said of its own certificate, to this coordinator, since it runs.
 #[derive(Clone, Default)]
-pub struct Holders(Arc<Mutex<HashMap<Name, Held>>>);
-
-/// Fingerprints of roots.
-#[derive(Clone, Debug, Default)]
-pub struct Held {
-    pub trusted: BTreeSet<String>,
-    pub signed_by: String,
-}
+pub struct Holders(Arc<Mutex<HashMap<Name, NodeRoots>>>);
 
 impl Holders {
-    fn note(&self, node: Name, held: Held) {
+    fn note(&self, node: Name, held: NodeRoots) {
         self.0.lock().insert(node, held);
     }
 
     /// None: the node has said nothing yet.
-    pub fn of(&self, node: &Name) -> Option<Held> {
+    pub fn of(&self, node: &Name) -> Option<NodeRoots> {
         self.0.lock().get(node).cloned()
     }
 }
@@ -93,7 +86,7 @@ pub fn look(
     let roots = shared.roots()?;
     if let Some(node) = caller.node().and_then(|node| node.parse().ok()) {
         let trusted = request.trusted.into_iter().collect();
-        shared.holders.note(node, Held { trusted, signed_by: request.signed_by });
+        shared.holders.note(node, NodeRoots { trusted, signed_by: request.signed_by });
     }
     let signs = roots.pins().first().map(CaPin::to_string).unwrap_or_default();
     Ok(AuthorityResponse { ca_pem: roots.ca_pem(), signs, rolling: shared.core.world().roll().is_some() })

@@ -1,25 +1,36 @@
-//! Raises the fault `ca-expiring`. It is no controller of the core, because the CA is in files.
+//! Raises the fault `ca-expiring`.
 
 use std::time::Duration;
 
+use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::{Command, Timestamp, World};
 
 use super::shared::Shared;
-use crate::core::controllers::{ACTOR, cluster_fault};
+use crate::core::controllers::{ACTOR, Controller, Outcome, cluster_fault, outcome_of};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Half a year before certificates of one year can no longer be signed.
 const WARNING_SECONDS: u64 = 548 * 86_400;
 
-/// Runs until the server shuts down.
-pub async fn watch_ca_expiry(shared: Shared) {
-    while shared.closing.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
-        let Some(Ok(ca)) = shared.core.leading().map(|_| shared.ca()) else { continue };
-        if let Some(command) = fault(&shared.core.world(), ca.not_after(), shared.wall_now())
-            && let Err(error) = shared.core.submit(command, ACTOR, None).await
-        {
-            tracing::debug!(%error, "could not change the fault about the CA's expiry");
+pub(super) struct CaExpiry(pub Shared);
+
+#[async_trait]
+impl Controller for CaExpiry {
+    const NAME: &'static str = "ca-expiry";
+    const READS: &'static [Collection] = &[];
+
+    async fn reconcile(&mut self) -> Outcome {
+        let shared = &self.0;
+        let Ok(ca) = shared.ca() else { return Outcome::Settled };
+        match fault(&shared.core.world(), ca.not_after(), shared.wall_now()) {
+            Some(command) => outcome_of([shared.core.submit(command, ACTOR, None).await]),
+            None => Outcome::Settled,
         }
+    }
+
+    fn timer(&self) -> Option<Duration> {
+        Some(INTERVAL)
     }
 }
 

@@ -3,6 +3,7 @@
 use tokio::runtime::Handle;
 
 use super::backups::{BackupJobs, BackupSchedule};
+use super::ca_expiry::CaExpiry;
 use super::cluster_test::ClusterTestRuns;
 use super::layout::NetworkChanges;
 use super::notifiers::Notifications;
@@ -18,6 +19,7 @@ pub async fn run_controllers(shared: Shared) {
         let all = [
             drive(core, BackupJobs::new(shared.clone())),
             drive(core, BackupSchedule::new(shared.clone())),
+            drive(core, CaExpiry(shared.clone())),
             drive(core, CaRotation(shared.clone())),
             drive(core, ClusterTestRuns::new(shared.clone())),
             drive(core, NetworkChanges::new(shared.clone())),

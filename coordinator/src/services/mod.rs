@@ -67,7 +67,6 @@ pub use agent::Agents;
 pub use answers::{Answers, Sink, answers};
 pub use authority::Holders;
 pub use backups::{BackupPlans, Backups, Repositories};
-pub use ca_expiry::watch_ca_expiry;
 pub use caller::Identified as Caller;
 pub use cluster::ClusterInfo;
 pub use controllers::run_controllers;

@@ -9,14 +9,12 @@
 //! certificate of a root that some host does not trust yet; the new root's key in the cluster's state, where a backup has it and
 //! the old key would open it.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_identity::{Ca, Roots};
-use pvc_model::authority::{Roll, RollOrder, RollStep};
+use pvc_model::authority::{Consent, Roll, RollOrder, RollStep};
 use pvc_model::bmc::Sealed;
-use pvc_model::certificate::Certificate;
 use pvc_model::change::Collection;
 use pvc_model::node::NodeRole;
 use pvc_model::{Command, Name, Node, Role, Timestamp, World};
@@ -36,8 +34,6 @@ use crate::core::power::BmcAccess;
 use crate::status;
 
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
-/// Grace period before the old root is removed automatically. The caller renews its own certificate in this time.
-const RENEWAL_SECONDS: u64 = 300;
 
 /// How the CA is, and what its roll waits for.
 pub async fn get(shared: &Shared) -> Result<v1::Authority, Status> {
@@ -59,16 +55,13 @@ impl Controller for CaRotation {
         let shared = &self.0;
         let world = shared.core.world();
         let Some(roll) = world.roll() else { return Outcome::Settled };
-        let is_recent =
-            roll.signs_since.is_some_and(|since| shared.wall_now() < since.plus_seconds(RENEWAL_SECONDS));
-        if roll.step == RollStep::Sign
-            && (is_recent || !ending(shared, &world).is_empty())
+        if !roll.may_continue(&world, Consent::None, shared.wall_now())
             && waits_for(shared, &world, roll).is_empty()
         {
             return Outcome::Settled;
         }
         let caller = Caller::new(ACTOR.to_owned(), Some(Role::Admin));
-        match step(shared, &caller, &v1::RollAuthorityRequest::default(), !is_recent).await {
+        match step(shared, &caller, &v1::RollAuthorityRequest::default(), Consent::None).await {
             Ok(_) => Outcome::Settled,
             Err(status) => Outcome::Blocked(status.message().to_owned()),
         }
@@ -85,15 +78,14 @@ pub async fn go_on(
     caller: &Caller,
     request: &v1::RollAuthorityRequest,
 ) -> Result<v1::Authority, Status> {
-    step(shared, caller, request, true).await
+    step(shared, caller, request, if request.end { Consent::ToEnd } else { Consent::ToContinue }).await
 }
 
-/// `may_end`: the old root may go if no known certificate needs it.
 async fn step(
     shared: &Shared,
     caller: &Caller,
     request: &v1::RollAuthorityRequest,
-    may_end: bool,
+    consent: Consent,
 ) -> Result<v1::Authority, Status> {
     let _alone = shared.rotation.lock().await;
     let world = newest(shared).await?;
@@ -116,7 +108,7 @@ async fn step(
     if !waits.is_empty() {
         return view(shared, &newest(shared).await?, waits);
     }
-    if roll.step == RollStep::Sign && !(request.end || may_end && ending(shared, &world).is_empty()) {
+    if !roll.may_continue(&world, consent, shared.wall_now()) {
         return view(shared, &world, waits);
     }
     shared.submit(caller, Command::RollAuthority(RollOrder::After(roll.step)), "").await?;
@@ -196,21 +188,8 @@ async fn hand_to(shared: &Shared, node: &Node, roots: &Roots) -> Result<(), Stat
 /// The hosts that have not done their part in this step.
 fn waits_for(shared: &Shared, world: &World, roll: &Roll) -> Vec<String> {
     let new = pin_of(&roll.root_pem).map(|pin| pin.to_string()).unwrap_or_default();
-    let alone = BTreeSet::from([new.clone()]);
-    let lacks = |name: &Name| {
-        let Some(held) = shared.holders.of(name) else {
-            return Some(
-                "has not reported yet which roots it trusts: it is unreachable, or its pvcd is of an earlier version",
-            );
-        };
-        match roll.step {
-            RollStep::Trust if !held.trusted.contains(&new) => Some("does not trust the new root yet"),
-            RollStep::Sign if held.signed_by != new => Some("has no certificate of the new root yet"),
-            RollStep::End if held.trusted != alone => Some("still trusts the old root"),
-            _ => None,
-        }
-    };
-    world.nodes.keys().filter_map(|name| Some(format!("node {name} {}", lacks(name)?))).collect()
+    let lack = |name: &Name| roll.lack_of(&new, shared.holders.of(name).as_ref());
+    world.nodes.keys().filter_map(|name| Some(format!("node {name} {}", lack(name)?))).collect()
 }
 
 /// Seals the keys of repositories and Ceph, and the passwords of BMCs, with the new root's key.
@@ -246,36 +225,10 @@ async fn seal_anew(shared: &Shared, caller: &Caller, world: &World) -> Result<()
     Ok(())
 }
 
-/// Good certificates of people and programs that the old root has signed, where their holder has no newer one.
-fn ending(shared: &Shared, world: &World) -> Vec<v1::Certificate> {
-    let Some(since) = world.roll().map(|roll| roll.signs_since.unwrap_or(Timestamp(u64::MAX))) else {
-        return Vec::new();
-    };
-    let now = shared.core.environment().wall_now_ms();
-    // Certificates tell whole seconds.
-    let is_old = |issued: Timestamp| issued.0 / 1000 < since.0 / 1000;
-    // One that was only seen may have been signed with a copy of the old key.
-    let has_newer = |identity: &str| {
-        let newer = |(name, known): (&Name, &Certificate)| {
-            known.identity == identity && !is_old(known.issued) && world.tokens[name].created_by != ACTOR
-        };
-        world.certificates().any(newer)
-    };
-    let ends = |name: &Name| world.tokens.get(name).is_some_and(|token| token.expires.0 > now);
-    let mut ending: Vec<v1::Certificate> = Vec::new();
-    for (name, known) in world.certificates() {
-        let counts = !known.serial.is_empty() && known.revoked.is_none() && is_old(known.issued);
-        if counts && ends(name) && !has_newer(&known.identity) {
-            ending.push(certificate::view(known, &world.tokens[name]));
-        }
-    }
-    ending.sort_by(|a, b| a.identity.cmp(&b.identity));
-    ending
-}
-
 fn view(shared: &Shared, world: &World, waits_for: Vec<String>) -> Result<v1::Authority, Status> {
     let ca = shared.ca()?;
     let roll = world.roll();
+    let ending = roll.into_iter().flat_map(|roll| roll.ending_certificates(world, shared.wall_now()));
     let expires = Timestamp(u64::try_from(ca.not_after().as_millisecond()).unwrap_or(0));
     Ok(v1::Authority {
         root: ca.pin().to_string(),
@@ -284,6 +237,6 @@ fn view(shared: &Shared, world: &World, waits_for: Vec<String>) -> Result<v1::Au
         begin_time: roll.map(|roll| wire_time(roll.begun)),
         begun_by: roll.map(|roll| roll.begun_by.clone()).unwrap_or_default(),
         waits_for,
-        ending: ending(shared, world),
+        ending: ending.map(|(known, token)| certificate::view(known, token)).collect(),
     })
 }

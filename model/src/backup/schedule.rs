@@ -1,5 +1,5 @@
-//! What the leader starts by itself: the backups of plans and their copies, that of the cluster's state, and the maintenance of repositories. And
-//! which node reads a backup's disks.
+//! What the leader starts by itself: the backups of plans, their copies and restore tests, that of the cluster's state, and the maintenance of
+//! repositories. And which node reads a backup's disks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -144,6 +144,40 @@ pub fn due_copy(world: &World, plan: &BackupPlan, now: Timestamp) -> Option<Comm
     let work = Work::Copy { from: plan.spec.repository.clone(), plan: Some(name.clone()) };
     (is_due && !is_pruned(world, target))
         .then(|| BackupCommand::Begin { repository: target.clone(), work }.into())
+}
+
+pub struct DueTest<'w> {
+    pub plan: &'w BackupPlan,
+    pub vm: &'w Vm,
+    pub backup: &'w str,
+}
+
+/// The backup that has waited longest for its restore test. One test runs at a time.
+pub fn due_test(world: &World, now: Timestamp) -> Option<DueTest<'_>> {
+    let goes_first = |kind: &TaskKind| {
+        matches!(kind, TaskKind::ClusterShutdown { .. } | TaskKind::ClusterUpgrade)
+            || kind.backup().is_some_and(|job| job.work.test().is_some())
+    };
+    if world.running_tasks().any(|task| goes_first(&task.kind)) {
+        return None;
+    }
+    let is_usable = |plan: &BackupPlan| {
+        world
+            .repositories
+            .get(&plan.spec.repository)
+            .is_some_and(|repository| repository.status.problem.is_empty())
+    };
+    let plans = world.backup_plans.values().filter(|plan| plan.spec.test_days > 0 && is_usable(plan));
+    let covered = plans
+        .flat_map(|plan| world.vms.values().filter(|vm| plan.covers(world, vm)).map(move |vm| (plan, vm)));
+    let due = covered.filter_map(|(plan, vm)| {
+        let all = world.backup_series(vm.uid());
+        let series = world
+            .series_of_plan(vm.uid(), plan)
+            .filter(|series| plan.is_test_due(series, all, world.restore_test(vm.uid()), now))?;
+        Some(DueTest { plan, vm, backup: &series.good.as_ref()?.id })
+    });
+    due.min_by_key(|test| world.restore_test(test.vm.uid()).map(|last| last.time))
 }
 
 /// Whether something that a restore of the cluster needs has changed.

@@ -157,7 +157,6 @@ impl CoordinatorPart {
             config.data_dir.join("last-quorum"),
         ));
         threads.api.spawn(pvc_coordinator::services::warn_of_lost_quorum(shared.clone()));
-        threads.api.spawn(pvc_coordinator::services::watch_ca_expiry(shared.clone()));
         threads.api.spawn(pvc_coordinator::services::run_controllers(shared.clone()));
         let copying = enrollment::keep_copying(
             config.data_dir.join(pvc_host::new_host_image::FOLDER),

@@ -1,7 +1,7 @@
 //! Lets a host write the backup of a VM or a volume.
 
 use pvc_model::backup::schedule::reader;
-use pvc_model::backup::{BackupPlan, BackupTask, Keep, Repository, StoredBackup, Work};
+use pvc_model::backup::{BackupPlan, BackupTask, Keep, Repository, StoredBackup, expiry};
 use pvc_model::command::{BackupOutcome, backed_up, task_snapshot};
 use pvc_model::task::Subject;
 use pvc_model::{Name, Rejection, Task, Volume, World};
@@ -68,41 +68,19 @@ fn marked(world: &World, volume: &Volume, task: &Task, repository: &Name) -> Dis
     DiskOrigin { mark, bases: bases.map(|base| base.snapshot.to_string()).collect(), ..origin }
 }
 
-/// The backups that are being restored from this repository.
-pub(super) fn in_use(world: &World, repository: &Name) -> Vec<String> {
-    let restored = |(_, job): (_, &BackupTask)| match &job.work {
-        Work::Restore { backup, .. } if job.repository == *repository => Some(backup.clone()),
-        _ => None,
-    };
-    let overlays = world.overlays().filter(|(_, overlay)| overlay.repository == *repository);
-    world
-        .backup_tasks()
-        .filter_map(restored)
-        .chain(overlays.map(|(_, overlay)| overlay.backup.clone()))
-        .collect()
-}
-
 pub(super) fn retention(world: &World, plan: &BackupPlan, keep: Keep) -> Approval {
     Approval {
         keep: keep.to_string(),
         time_zone: plan.spec.time_zone.clone(),
-        in_use: world.repositories.keys().flat_map(|repository| in_use(world, repository)).collect(),
+        in_use: world.repositories.keys().flat_map(|repository| expiry::in_use(world, repository)).collect(),
         is_continued: plan.restored,
     }
 }
 
 /// Lets a job that has written its backups remove the old ones. `repository`: as it was when the job began.
 pub(super) fn approval(world: &World, repository: &Repository, plan: Option<&Name>) -> Input {
-    // They may rely on a pack that was found damaged meanwhile, so they must not replace others.
-    let known = &repository.status.damage.files;
-    let now = world.repositories.get(&repository.meta.name);
-    let has_new_damage =
-        now.is_some_and(|now| now.status.damage.files.iter().any(|file| !known.contains(file)));
-    let may_expire = !has_new_damage && now.is_none_or(|now| now.status.may_expire());
-    let plan = plan.and_then(|plan| world.backup_plans.get(plan)).filter(|_| may_expire);
-    // The plan may have moved to another repository meanwhile.
-    let own = plan.and_then(|plan| Some(retention(world, plan, plan.spec.keep_in(&repository.meta.name)?)));
-    Input::Approval(own.unwrap_or_default())
+    let allowed = plan.and_then(|plan| expiry::retention(world, repository, plan));
+    Input::Approval(allowed.map(|(plan, keep)| retention(world, plan, keep)).unwrap_or_default())
 }
 
 pub(super) async fn run(

@@ -1,6 +1,6 @@
 //! The work of the tasks that verify, prune or copy a whole repository.
 
-use pvc_model::backup::{BackupPlan, Damage, GoodBackup, LastCopy, Repository};
+use pvc_model::backup::{BackupPlan, Damage, GoodBackup, LastCopy, Repository, expiry};
 use pvc_model::command::BackupOutcome;
 use pvc_model::written::counted;
 use pvc_model::{Name, World};
@@ -94,7 +94,7 @@ impl Run<'_> {
         let mut outputs = job.collect().await?;
         // The program of an earlier release does not ask.
         if outputs.awaits_approval {
-            let in_use = create::in_use(&fresh(shared).await?, &self.repository.meta.name);
+            let in_use = expiry::in_use(&fresh(shared).await?, &self.repository.meta.name);
             job.send(Input::Approval(Approval { in_use, ..Approval::default() })).await;
             outputs = job.collect().await?;
         }

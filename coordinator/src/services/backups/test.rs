@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use pvc_model::backup::schedule::{DueTest, due_test};
 use pvc_model::backup::{
-    BackupPlan, Boot, Repository, RestoreCourse, RestoreTest, TestCriteria, TestRun, Verdict, short,
+    Boot, Repository, RestoreCourse, RestoreTest, TestCriteria, TestRun, Verdict, short,
 };
 use pvc_model::command::{BackupCommand, BackupOutcome, RestorePlan};
-use pvc_model::task::TaskKind;
 use pvc_model::{Name, Rejection, RejectionKind, Vm, World};
 use pvc_proto::convert::{FieldPath, test_verdict};
 use pvc_proto::domain_xml;
@@ -112,41 +112,14 @@ pub(super) async fn screenshot(shared: &Shared, world: &World, vm: &Vm) -> Resul
     Ok(outputs.files.into_values().flatten().collect())
 }
 
-/// The backup that has waited longest for its test. One test runs at a time.
-fn due<'w>(shared: &Shared, world: &'w World) -> Option<(&'w BackupPlan, &'w Vm, &'w str)> {
-    let conflicts = |kind: &TaskKind| {
-        matches!(kind, TaskKind::ClusterShutdown { .. } | TaskKind::ClusterUpgrade)
-            || kind.backup().is_some_and(|job| job.work.test().is_some())
-    };
-    if world.running_tasks().any(|task| conflicts(&task.kind)) {
-        return None;
-    }
-    let is_usable = |plan: &BackupPlan| {
-        world.repositories.get(&plan.spec.repository).is_some_and(|it| it.status.problem.is_empty())
-    };
-    let (plans, now) = (
-        world.backup_plans.values().filter(|plan| plan.spec.test_days > 0 && is_usable(plan)),
-        shared.wall_now(),
-    );
-    let covered = plans.flat_map(|plan| {
-        world.vms.values().filter(|vm| plan.covers(world, vm)).map(move |vm| (&**plan, &**vm))
-    });
-    let due = covered.filter_map(|(plan, vm)| {
-        let all = world.backup_series(vm.uid());
-        let series = world
-            .series_of_plan(vm.uid(), plan)
-            .filter(|series| plan.is_test_due(series, all, world.restore_test(vm.uid()), now))?;
-        Some((plan, vm, series.good.as_ref()?.id.as_str()))
-    });
-    due.min_by_key(|(_, vm, _)| world.restore_test(vm.uid()).map(|last| last.time))
-}
-
 /// Runs until it is dropped.
 pub(super) async fn keep_testing(shared: Shared) {
     loop {
         sleep(LOOK_EVERY).await;
         let world = shared.core.world();
-        let Some((of_plan, vm, id)) = due(&shared, &world) else { continue };
+        let Some(DueTest { plan: of_plan, vm, backup: id }) = due_test(&world, shared.wall_now()) else {
+            continue;
+        };
         let begin = async {
             let repository = &world.repositories[&of_plan.spec.repository];
             let all = catalog::list(&shared, repository).await?;
