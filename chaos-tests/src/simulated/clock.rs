@@ -8,7 +8,7 @@ use pvc_model::Timestamp;
 use tokio::time::Instant;
 
 /// The start time of every simulation, in milliseconds since 1970.
-const EPOCH_MS: i64 = 1_700_000_000_000;
+pub(super) const EPOCH_MS: i64 = 1_700_000_000_000;
 
 /// A host's wall clock. It follows virtual time with an individual error, which may jump.
 #[derive(Clone)]

@@ -33,6 +33,7 @@ use self::connection::SimHosts;
 use self::repository::Repositories;
 use super::context::SimContext;
 use crate::simulated::CLUSTER;
+use crate::simulated::clock::EPOCH_MS;
 use crate::simulated::net::Place;
 use crate::simulated::storage::contents::Version;
 
@@ -130,7 +131,8 @@ impl Services {
     /// For the daemons that boot from now on. The folder has the CA that encrypts the repository's key.
     pub fn enable(&self) -> TempDir {
         let folder = TempDir::new().expect("a temporary folder");
-        let ca = Ca::create(&Uid::from_random(1).to_string(), jiff::Timestamp::UNIX_EPOCH).expect("a CA");
+        let now = jiff::Timestamp::from_millisecond(EPOCH_MS).expect("a time");
+        let ca = Ca::create(&Uid::from_random(1).to_string(), now).expect("a CA");
         ca.save(&folder.path().join("root.pem"), &folder.path().join("root.key")).expect("the CA is saved");
         self.state.lock().ca_dir = Some(folder.path().to_owned());
         folder
