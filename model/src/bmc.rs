@@ -176,11 +176,15 @@ pub fn wiring(identity: &str, system_uuid: &str) -> Wiring {
 /// Formats a GUID in the order in which the BMC sends its bytes. Returns an empty string for the values all
 /// 00 and all FF, which identify nothing.
 pub fn identity(guid: [u8; 16]) -> String {
-    if guid == [0; 16] || guid == [0xff; 16] {
+    if is_blank(guid) {
         return String::new();
     }
     let hex: String = guid.iter().map(|byte| format!("{byte:02x}")).collect();
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+}
+
+fn is_blank(guid: [u8; 16]) -> bool {
+    guid == [0; 16] || guid == [0xff; 16]
 }
 
 /// The 16 bytes of a UUID, with or without dashes. None: the text is not a UUID, or the UUID identifies
@@ -194,7 +198,7 @@ fn bytes(text: &str) -> Option<[u8; 16]> {
     for (byte, pair) in bytes.iter_mut().zip(digits.chunks(2)) {
         *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
     }
-    (!identity(bytes).is_empty()).then_some(bytes)
+    (!is_blank(bytes)).then_some(bytes)
 }
 
 /// Normalizes `host[:port]` to one notation that always has a port. Otherwise, two notations of the same
