@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::Name;
-use pvc_model::upgrade::{HostPackages, PackageOrder};
+use pvc_model::upgrade::{HostPackages, LOOK_TIMEOUT, PackageOrder};
 use pvc_proto::convert::{host_packages, wire_package_order};
 use pvc_proto::internal::v1::HostPackagesRequest;
 use tokio::time::timeout;
@@ -16,8 +16,6 @@ use crate::core::packages::{Packages, PackagesError};
 use crate::services::hosts::Hosts;
 
 const PATIENCE: Duration = Duration::from_secs(10);
-/// A host that looks for updates may have to wait for the package mirror.
-const REFRESH_PATIENCE: Duration = Duration::from_secs(90);
 
 /// The packages of all hosts, through their daemons.
 pub struct DaemonPackages(pub Arc<dyn Hosts>);
@@ -48,7 +46,7 @@ fn late(patience: Duration) -> PackagesError {
 impl Packages for DaemonPackages {
     async fn look(&self, node: &Name, address: &str, refresh: bool) -> Result<HostPackages, PackagesError> {
         let mut host = self.0.host(node, address).await.map_err(|status| failed(&status))?;
-        let patience = if refresh { REFRESH_PATIENCE } else { PATIENCE };
+        let patience = if refresh { LOOK_TIMEOUT + PATIENCE } else { PATIENCE };
         match timeout(patience, host.look_at_packages(HostPackagesRequest { refresh })).await {
             Ok(Ok(answer)) => Ok(host_packages(answer.get_ref())),
             Ok(Err(status)) => Err(failed(&status)),

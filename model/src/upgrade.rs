@@ -10,6 +10,7 @@
 mod obstacle;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::name::{Name, Uid};
 use crate::node::{Node, NodeRole};
@@ -23,6 +24,9 @@ pub use obstacle::{
 
 /// The package with the daemon. Its version stands for the version of PVC.
 pub const DAEMON: &str = "pvcd";
+
+/// How long a host may take to look for updates: for the package mirror and all questions to apt together.
+pub const LOOK_TIMEOUT: Duration = Duration::from_secs(80);
 
 /// Versions by package.
 pub type Versions = BTreeMap<String, String>;

@@ -57,7 +57,7 @@ pub(super) fn begin(
         .collect();
     if let Some((name, host)) = hosts.iter().find(|(_, host)| !host.problem.is_empty()) {
         return Err(Rejection::precondition("host-upgradable", format!("node/{name}"), host.problem.clone())
-            .help("upgrade it by hand, and name the other nodes with --node"));
+            .help("try again when that is repaired; or upgrade it by hand, and name the other nodes with --node"));
     }
     let version = common_offer(&hosts).map_err(|obstacle| told("same-version-offered", obstacle))?;
     let mut draft = Draft::new(world, format!("upgrade the cluster to pvcd {version}"), context);

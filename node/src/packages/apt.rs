@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use pvc_model::upgrade::Versions;
 use pvc_process::{Cmd, CmdError, Output};
+use tokio::time::Instant;
 
 use super::{Places, earlier};
 
 /// The Debian source package that all packages of PVC are built from.
 const SOURCE: &str = "pvc";
-const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+const DPKG_ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 const REFRESHES_WITHIN: Duration = Duration::from_secs(45);
 /// Ending apt while it installs leaves packages half installed, so this is longer than any upgrade takes.
 const INSTALLS_WITHIN: Duration = Duration::from_secs(6 * 3600);
@@ -49,7 +50,7 @@ pub async fn run(places: &Places, cmd: Cmd, within: Duration) -> Result<Output, 
 pub async fn installed(places: &Places) -> Result<Versions, AptError> {
     let format = r"--showformat=${source:Package}\t${db:Status-Status}\t${Package}\t${Version}\n";
     let asked = places.tool("dpkg-query").args(["--show", format]);
-    let said = run(places, asked, ANSWERS_WITHIN).await?;
+    let said = run(places, asked, DPKG_ANSWERS_WITHIN).await?;
     Ok(own_packages(&said.stdout_text()))
 }
 
@@ -72,8 +73,9 @@ pub async fn refresh(places: &Places) -> Result<(), AptError> {
 }
 
 /// The version of each package that apt would install.
-pub async fn offered(places: &Places, packages: impl Iterator<Item = &String>) -> Result<Versions, AptError> {
-    let said = run(places, places.tool("apt-cache").arg("policy").args(packages), ANSWERS_WITHIN).await?;
+pub async fn offered(places: &Places, own: &Versions, deadline: Instant) -> Result<Versions, AptError> {
+    let asked = places.tool("apt-cache").arg("policy").args(own.keys());
+    let said = run(places, asked, deadline - Instant::now()).await?;
     Ok(candidates(&said.stdout_text()))
 }
 
@@ -94,9 +96,9 @@ fn candidates(said: &str) -> Versions {
 }
 
 /// Number of other packages that an upgrade of all packages would change.
-pub async fn updates(places: &Places, own: &Versions) -> Result<u32, AptError> {
+pub async fn updates(places: &Places, own: &Versions, deadline: Instant) -> Result<u32, AptError> {
     let asked = places.tool("apt-get").args(["--quiet", "--simulate", "--with-new-pkgs", "upgrade"]);
-    let said = run(places, asked, ANSWERS_WITHIN).await?;
+    let said = run(places, asked, deadline - Instant::now()).await?;
     let said = said.stdout_text();
     let changed = said.lines().filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next());
     Ok(u32::try_from(changed.filter(|package| !own.contains_key(*package)).count()).unwrap_or(u32::MAX))
@@ -142,7 +144,7 @@ async fn source(places: &Places, package: &str, version: &str) -> Result<String,
     }
     let exact = format!("{package}={version}");
     let asked = places.tool("apt-cache").args(["show", "--no-all-versions", &exact]).accept_codes([0, 100]);
-    let known = run(places, asked, ANSWERS_WITHIN).await?;
+    let known = run(places, asked, INSTALLS_WITHIN).await?;
     // apt-cache may also know a version only because it is installed.
     if known.code == 0 && known.stdout_text().lines().any(|line| line.starts_with("Filename: ")) {
         return Ok(exact);

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pvc_model::upgrade::{DAEMON, HostPackages, PackageOrder};
+use pvc_model::upgrade::{DAEMON, HostPackages, LOOK_TIMEOUT, PackageOrder};
 use pvc_process::{Cmd, RealRunner, Runner};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -30,8 +30,6 @@ pub use orders::OrderError;
 
 /// The package waits until the daemon has started, so this is enough for one that works.
 const STARTS_WITHIN: Duration = Duration::from_secs(5);
-/// The package lists are not loaded again within this time.
-const FRESH: Duration = Duration::from_secs(120);
 
 /// Where everything is on this host. Tests have their own places.
 #[derive(Clone, Debug)]
@@ -97,6 +95,8 @@ impl Packages {
 
     /// What the leader gets to know. `refresh`: look for updates first.
     pub async fn look(&self, refresh: bool) -> HostPackages {
+        let requested = Instant::now();
+        let deadline = requested + LOOK_TIMEOUT;
         let places = &self.0.places;
         let mut host = HostPackages {
             reboot_due: kernel::reboot_due(places),
@@ -123,10 +123,10 @@ impl Packages {
             host.problem = "its pvcd was not installed from a Debian package".to_owned();
         }
         if refresh && host.problem.is_empty() {
-            host.stale = self.refresh().await;
+            host.stale = self.refresh(requested).await;
             let found = async {
-                host.offered = apt::offered(places, host.installed.keys()).await?;
-                host.updates = apt::updates(places, &host.installed).await?;
+                host.offered = apt::offered(places, &host.installed, deadline).await?;
+                host.updates = apt::updates(places, &host.installed, deadline).await?;
                 Ok::<(), apt::AptError>(())
             };
             if let Err(error) = found.await {
@@ -136,11 +136,11 @@ impl Packages {
         host
     }
 
-    /// Loads the package lists. Returns why that failed; the old lists are used then.
-    async fn refresh(&self) -> String {
+    /// Loads the package lists, unless a load has ended since the request. Returns why that failed; the old lists are used then.
+    async fn refresh(&self, requested: Instant) -> String {
         let mut refreshed = self.0.refreshed.lock().await;
         if let Some((at, failed)) = &*refreshed
-            && at.elapsed() < FRESH
+            && *at > requested
         {
             return failed.clone();
         }

@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use pvc_model::upgrade::{OrderState, PackageOrder, PackageWork};
+use pvc_process::{CmdError, Output};
 
 use super::*;
 
@@ -140,10 +141,52 @@ async fn what_a_host_reports() {
     let full = host.packages.look(true).await;
     assert_eq!((full.offered["pvc"].as_str(), full.updates, full.problem.as_str()), ("2", 1, ""));
     assert_eq!(full.order, None);
-    host.packages.look(true).await;
-    assert_eq!(host.said(), "apt-get update\n", "the lists are fresh");
+    assert_eq!(host.said(), "apt-get update\n");
+    tokio::join!(host.packages.look(true), host.packages.look(true));
+    assert_eq!(host.said(), "apt-get update\n", "a package may be new, and calls at one time share the load");
     host.write("root/run/reboot-required", "");
     assert_eq!(host.packages.look(false).await.reboot_due, "a package asks for it");
+}
+
+/// A busy host, on which the clock advances by this time for each question to apt. Its mirror answers at once.
+#[derive(Debug)]
+struct SlowApt(Duration);
+
+#[async_trait::async_trait]
+impl Runner for SlowApt {
+    async fn run(&self, cmd: Cmd, deadline: Duration) -> Result<Output, CmdError> {
+        let line = cmd.to_string();
+        if line.contains("apt-cache") || line.contains("--simulate") {
+            tokio::time::pause();
+            tokio::time::advance(self.0.min(deadline)).await;
+            tokio::time::resume();
+            if self.0 > deadline {
+                return Cmd::new("sleep").arg("60").run(Duration::from_millis(1)).await;
+            }
+        }
+        cmd.run(deadline).await
+    }
+}
+
+#[tokio::test]
+async fn a_slow_apt_gets_all_the_time_that_the_leader_waits() {
+    let host = Host::new();
+    let slow = |seconds| Places {
+        runner: Arc::new(SlowApt(Duration::from_secs(seconds))),
+        ..places(host.folder.path())
+    };
+    let found = Packages::new(slow(30)).look(true).await;
+    assert_eq!((found.problem.as_str(), found.updates), ("", 1));
+
+    let began = Instant::now();
+    let late = Packages::new(slow(60)).look(true).await;
+    assert!(late.problem.contains("did not end within"), "{late:?}");
+    assert!(began.elapsed() < LOOK_TIMEOUT + Duration::from_secs(10), "the leader has given up");
+
+    host.order(7, install("2")).await.expect("accepted");
+    carry_out(&slow(60)).await.expect("carried out");
+    host.write("tools/unit", "inactive");
+    assert_eq!(host.state().await, (7, OrderState::Done));
 }
 
 #[tokio::test]
