@@ -147,9 +147,8 @@ fn summary(outcome: &Outcome, dir: &ClusterDir, tell: &Teller) {
         )),
         None => tell.line(&format!("{} was already running", vm::NAME)),
     }
-    let uptime = if moved.is_unbroken() { "it was not restarted" } else { "it was RESTARTED" };
     tell.line(&format!(
-        "it moved live from {} to {} in {}: {}; {uptime}",
+        "it moved live from {} to {} in {}: {}; it was not restarted",
         moved.from,
         moved.to,
         seconds(moved.took),

@@ -33,7 +33,7 @@ pub struct Moved {
 
 impl Moved {
     /// Whether the guest's clock advanced as much as ours. If so, it was neither restarted nor paused for long.
-    pub fn is_unbroken(&self) -> bool {
+    fn is_unbroken(&self) -> bool {
         // Each heartbeat may be read a little more than a second after the guest has printed it.
         let slack = Duration::from_secs(3);
         let counted = self.after.uptime.saturating_sub(self.before.uptime);
@@ -77,6 +77,7 @@ pub async fn migrate(
     let moved =
         Moved { from, to, took, message: task.message, pings, before, after, apart: looked.elapsed() };
     tell_of(&moved, tell);
+    anyhow::ensure!(moved.is_unbroken(), "the guest was restarted, or paused for seconds");
     Ok(moved)
 }
 
