@@ -91,9 +91,10 @@ def rounds():
 
 def assert_unharmed(hosts, host):
     wait_for("only its own limit", lambda: limits(hosts, host) == {"iops": IOPS}, within=30)
-    before = len(rounds())
-    wait_for("two more rounds", lambda: len(rounds()) >= before + 2, every=1)
-    assert rounds() == sorted(rounds())
+    before = max(rounds(), default=0)
+    wait_for("two more rounds", lambda: max(rounds(), default=0) >= before + 2, every=1)
+    seen = rounds()
+    assert seen == sorted(seen), "it has booted again"
     assert "reason=crashed" not in hosts.local("exec hv1 cat /var/log/libvirt/qemu/db.log")
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from rig.cluster import Cluster
-from rig.process import command, pvc, run, wait_for
+from rig.process import command, once_allowed, pvc, run, wait_for
 from rig.servers import Webhook
 
 pytestmark = [pytest.mark.long, pytest.mark.root]
@@ -29,7 +29,7 @@ def give_own_disk(hosts: Cluster, host: str) -> None:
     """
     command(*hosts.command.split(), "exec", host, "--", "sh", "-ec", script)
     hosts.local(f"start {host}")
-    wait_for(f"{host} leads", lambda: pvc(f"cluster leader --to {host}"), within=60)
+    once_allowed(f"cluster leader --to {host}", "leader-answers", within=60)
 
 
 @contextlib.contextmanager

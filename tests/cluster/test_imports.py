@@ -49,10 +49,10 @@ def fresh(name: str) -> Path:
 
 
 def has(hosts: Cluster, vm: str, *disks: str) -> None:
-    """Then removes it."""
+    """Its first disks have the bytes of these files. Then removes it."""
     found = pvc(f"vm info {vm}")
     assert found["status"]["phase"] == "VM_PHASE_STOPPED", found
-    for disk, file in zip(found["spec"]["disks"], disks, strict=False):
+    for disk, file in zip(found["spec"]["disks"][: len(disks)], disks, strict=True):
         hosts.holds(disk["volume"], file)
     pvc(f"vm remove {vm}")
 

@@ -6,7 +6,7 @@ import pathlib
 
 import pytest
 
-from rig.process import command, pvc, refused, wait_for
+from rig.process import command, once_allowed, pvc, refused, wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
@@ -72,7 +72,7 @@ def test_a_host_does_not_report_an_osd_that_was_removed_without_it(start_cluster
     site.crash("hv4", site.daemons()["hv4"], "stays_dead")
     disk_of(site, "hv4").unlink()
     pvc(f"storage osd out {old}")
-    wait_for("its removal", lambda: pvc(f"storage osd remove {old}") is not None, every=2)
+    once_allowed(f"storage osd remove {old}", "osd-expendable")
     site.revive()
     directory = disk_of(site, "hv4").with_name("ceph") / f"osd.{old}"
     wait_for("the host learns of it", (directory / "removed").exists, within=90, every=1)

@@ -10,7 +10,7 @@ import pytest
 
 from rig.cluster import running, volume, volumes
 from rig.disks import MIB, make_disk
-from rig.process import command, pvc, refused, wait_for
+from rig.process import command, once_allowed, pvc, refused, wait_for
 from rig.programs import SHARED, start_program
 
 pytestmark = [pytest.mark.long, pytest.mark.root]
@@ -317,7 +317,7 @@ def test_a_guest_follows_the_only_monitor_into_a_storage_network(start_cluster):
     start("db", " --disk ".join(f"db{number}:16M,pool=vms" for number in range(disks)))
     for number, host in enumerate(["hv1", "hv2"], start=1):
         hosts.local(f"exec {host} -- ip address add 10.99.0.{number}/24 dev eth0")
-    wait_for("the new network", lambda: pvc("cluster set --storage-network 10.99.0.0/24"))
+    once_allowed("cluster set --storage-network 10.99.0.0/24", "address-in-network")
 
     def listening() -> list[str]:
         return [line.split()[3] for line in hosts.local("exec hv1 -- ss -Hltn sport = :3300").splitlines()]
@@ -337,8 +337,12 @@ def test_a_guest_writes_on_when_its_host_loses_its_earlier_address(start_cluster
     wait_for("the reported address", lambda: str(old + 10) in str(pvc("node info hv1")["status"]))
     pvc(f"node network address hv1={old + 10}")
     hosts.local(f"exec hv1 -- ip address del {old}/24 dev eth0")
-    write = 'qemu-io -d /machine/peripheral/virtio-disk0/virtio-backend "write -f 0 4k"'
+    write = 'qemu-io -d /machine/peripheral/virtio-disk0/virtio-backend "write -f -P 7 0 4k"'
     command(*hosts.command.split(), "exec", "hv1", "--", "virsh", "qemu-monitor-command", "db", "--hmp", write, within=90)
+    # virsh succeeds even if the write fails.
+    pvc("vm stop db")
+    pvc("storage volume export db exported")
+    assert Path("exported").read_bytes()[:4096] == b"\7" * 4096
 
 
 def test_a_local_disk_stays_sparse_in_a_migration(start_cluster):

@@ -225,7 +225,8 @@ def try_part(api, part):
     assert leaves(api.ok("GET", part.list_path)).count(part.key) == mentions > 0, path
     wait_for("ready volumes", lambda: "CREATING" not in json.dumps(api.ok("GET", "volumes")))
     api.ok("DELETE", path)
-    wait_for(f"{path} again", lambda: api.call("POST", part.route, part.body).status == 200, within=30)
+    wait_for(f"the removal of {path}", lambda: part.route != "volumes" or api.call("GET", path).status == 404, within=30)
+    api.ok("POST", part.route, part.body)
     shown = leaves(api.ok("GET", part.list_path))
     assert [leaf for leaf in leaves(part.body) if leaf not in shown + NOT_SHOWN] == [], path
 

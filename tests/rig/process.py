@@ -78,6 +78,18 @@ def refused(line: str, reason: str) -> None:
     assert reason in done.stderr, f"{line}: {done.stderr}"
 
 
+def once_allowed(line: str, rule: str, within: float = 300) -> Any:
+    """Runs `pvc` as soon as this rule no longer refuses it. Any other error ends the test."""
+    deadline = time.monotonic() + within
+    while True:
+        try:
+            return pvc(line)
+        except RigError as error:
+            if rule not in str(error) or time.monotonic() > deadline:
+                raise
+        time.sleep(1)
+
+
 def wait_for(what: str, probe: Callable[[], T | None], within: float = 300, every: float = 0.2) -> T:
     """Polls until `probe` returns a true value, and returns that. A failed command counts as false."""
     deadline, last = time.monotonic() + within, ""

@@ -169,6 +169,17 @@ impl Bench {
         Ok(out.stdout_text().into_owned())
     }
 
+    /// Runs `pvc` as soon as this rule no longer refuses it. Any other error ends the test.
+    pub async fn once_allowed(&self, line: &str, rule: &str, within: Duration) {
+        let words = Vec::from_iter(line.split(' '));
+        eventually(line, within, async || match self.try_pvc(&words).await {
+            Ok(_) => Some(()),
+            Err(error) if error.to_string().contains(rule) => None,
+            Err(error) => panic!("{error}"),
+        })
+        .await;
+    }
+
     /// Runs `pvc -y` with the words of a line.
     pub async fn typed(&self, line: &str) -> String {
         self.pvc(&["-y"].into_iter().chain(line.split(' ')).collect::<Vec<_>>()).await

@@ -95,10 +95,7 @@ async fn a_host_dies_with_its_bmc(bench: &Bench, victim: &Writer<'_>, writers: &
     bench.shows("cluster fault list", "ceph.osd-down").await;
     print!("{}", bench.typed("storage status").await);
     bench.local(&["start", &host]).await;
-    eventually("its return", SOON, async || {
-        bench.try_pvc(&["node", "ready", &host, "--no-return"]).await.ok()
-    })
-    .await;
+    bench.once_allowed(&format!("node ready {host} --no-return"), "fence-returned", SOON).await;
 }
 
 async fn signal(bench: &Bench, hosts: &[&str], program: &str, signal: &str) {

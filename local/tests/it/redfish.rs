@@ -11,18 +11,12 @@ async fn a_fence_by_redfish_ends_a_host_that_is_cut_off() {
     let host = "hv3";
     let command = bench.local(&["redfish", host]).await;
     let command = command.trim().trim_start_matches("pvc ");
-    eventually("a Redfish server", SOON, async || {
-        bench.try_pvc(&Vec::from_iter(command.split(' '))).await.ok()
-    })
-    .await;
+    bench.once_allowed(command, "bmc-answers", SOON).await;
     assert_eq!(bench.field(&format!("node info {host}"), "/spec/bmc/adapter").await, "BMC_ADAPTER_REDFISH");
     assert_eq!(bench.field(&format!("node bmc check {host}"), "/wiring").await, "WIRING_VERIFIED");
     bench.local(&["kill", host, "--what", "bmc"]).await;
     bench.local(&["start", host]).await;
-    eventually("the Redfish server's return", SOON, async || {
-        bench.try_pvc(&Vec::from_iter(command.split(' '))).await.ok()
-    })
-    .await;
+    bench.once_allowed(command, "bmc-answers", SOON).await;
     let index = host.trim_start_matches("hv").parse::<usize>().unwrap() - 1;
     let before = bench.host(index, "init").await;
     assert!(before.is_number(), "{}", bench.status().await);
