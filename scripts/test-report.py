@@ -1,10 +1,14 @@
 #!/usr/bin/python3
-"""Sums up a run of `make test`: its phases, the slowest tests, and the failed ones. Fails if no test has run.
+"""Sums up a run of `make test`: its phases, the slowest tests, and the failed ones.
+
+Fails if no test has passed. With CI set, it also fails if one was skipped.
 
     scripts/test-report.py PHASES JUNIT...       # PHASES has GNU time's lines "name elapsed user system status"
 """
 
+import os
 import sys
+from collections import Counter
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -34,10 +38,13 @@ def main(phases: Path, *reports: Path) -> int:
     print()
     failed = [case for case in cases if case.find("failure") is not None or case.find("error") is not None]
     skipped = [case for case in cases if case.find("skipped") is not None]
+    passed = len(cases) - len(failed) - len(skipped)
+    for reason, count in Counter(skip.get("message") for case in skipped for skip in case.iter("skipped")).items():
+        print(f"{count} skipped: {reason}")
     for case in failed:
         print(f"FAILED: {name(case)}")
-    print(f"{len(cases) - len(failed) - len(skipped)} passed, {len(failed)} failed, {len(skipped)} skipped")
-    return 1 if failed or not cases else 0
+    print(f"{passed} passed, {len(failed)} failed, {len(skipped)} skipped")
+    return 1 if failed or not passed or (skipped and os.environ.get("CI")) else 0
 
 
 if __name__ == "__main__":

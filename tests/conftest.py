@@ -32,21 +32,15 @@ def pytest_collection_modifyitems(items):
         items[:] = items[number - 1 :: count]
 
 
-def missing(what):
-    if os.environ.get("CI"):
-        pytest.fail(f"needs {what}, and CI is set", pytrace=False)
-    pytest.skip(f"needs {what}")
-
-
 def require(*programs):
     for program in programs:
         if not shutil.which(program):
-            missing(f"the program {program}")
+            pytest.skip(f"needs the program {program}")
 
 
 def pytest_runtest_setup(item):
     if item.get_closest_marker("root") and os.geteuid() != 0:
-        missing("root")
+        pytest.skip("needs root")
     for marker in item.iter_markers("needs"):
         require(*marker.args)
 
@@ -58,6 +52,9 @@ def logs_of(item):
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item):
     report = (yield).get_result()
+    if report.skipped and os.environ.get("CI"):
+        report.outcome = "failed"
+        report.longrepr = f"{report.longrepr[-1]}; with CI set, no test may be skipped"
     if "logs" not in item.fixturenames:
         return
     if report.failed:

@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn what_is_written_for_a_person_is_the_persons() {
         if !pvc_bootstrap::tool::is_root() {
-            return;
+            return pvc_process::skip_test("it needs root");
         }
         let dir = tempfile::tempdir().unwrap();
         let (home, closed) = (dir.path().join("home"), dir.path().join("closed"));

@@ -24,9 +24,7 @@ pub struct Frr {
 pub fn other_release() -> Option<PathBuf> {
     let root = std::env::var_os("PVC_OTHER_RELEASE").map(PathBuf::from);
     if root.is_none() {
-        eprintln!(
-            "skipped: the other Debian release is not here (scripts/in-release.sh runs tests with both)"
-        );
+        pvc_process::skip_test("the other Debian release is not here: run `make test-release`");
     }
     root
 }
