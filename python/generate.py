@@ -78,8 +78,9 @@ def found(program: str) -> str:
 
 def replace(made: pathlib.Path) -> None:
     """Puts what was made in place of what was there."""
+    # A __pycache__ of root stays.
     shutil.rmtree(OUT, ignore_errors=True)
-    shutil.copytree(made / "v1", OUT)
+    shutil.copytree(made / "v1", OUT, dirs_exist_ok=True)
     for path in made.glob("details_pb2*"):
         shutil.copy(path, HERE / "pvc")
 

@@ -9,7 +9,8 @@ if [ "$(id -u)" -eq 0 ] && [ "${SUDO_UID:-0}" -ne 0 ] && [ "$(stat -c %u .)" = "
     env HOME="$home" PATH="$home/.cargo/bin:$PATH" "$0" "$@"
 fi
 command -v "$1" >/dev/null || {
-  echo "as-user: there is no $1 for user $(id -un); a Rust toolchain brings cargo (rustup, or Debian's own if new enough)" >&2
+  echo "as-user: there is no $1 for user $(id -un)" >&2
+  [ "$1" != cargo ] || echo "as-user: install a Rust toolchain, by rustup or from Debian if that is new enough" >&2
   exit 1
 }
 exec "$@"

@@ -22,7 +22,7 @@ test=(python3 python3-grpcio python3-protobuf protobuf-compiler protobuf-compile
   bind9-dnsutils udhcpc isc-dhcp-client mmdebstrap systemd-container ovmf swtpm swtpm-tools
   debhelper dh-python fakeroot apt-utils gpg gpg-agent libarchive-tools python3-yaml python3-pyflakes mypy chromium
   git openssh-client python3-venv python3-pytest python3-pytest-timeout restic shellcheck python3-cryptography python3-zstandard
-  ansible-core)
+  ansible-core time zip)
 ceph=(ceph-mon ceph-mgr ceph-osd ceph-common qemu-block-extra)
 manual=(mkdocs)
 bench=(zookeeper etcd-server)

@@ -1,9 +1,8 @@
 """Backups, snapshots and mirrors with QEMU and libvirt of the Debian release that this machine does not have."""
 
-from pathlib import Path
-
 import pytest
 
+from rig.paths import OWN_RELEASE
 from rig.process import run_script
 
 pytestmark = [pytest.mark.long, pytest.mark.root, pytest.mark.needs("mmdebstrap")]
@@ -14,7 +13,7 @@ SELECTION = "shared and not a_bucket and not single_files"
 
 
 def run_in_other_release(tests, selection, **variables):
-    release = "bookworm" if "trixie" in Path("/etc/os-release").read_text() else "trixie"
+    release = "bookworm" if OWN_RELEASE == "trixie" else "trixie"
     inner = ["/usr/bin/python3", "-m", "pytest", "-v", tests, "-k", selection]
     # With CI, a test inside fails where it would be skipped unseen.
     run_script("scripts/in-release.sh", release, *inner, CI=1, **variables)

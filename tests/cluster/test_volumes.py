@@ -146,7 +146,7 @@ def test_the_working_host_dies(hosts: Cluster, pool: str, fate: str, name: str) 
     sign = operation.signs[{"vms": 1, "thin": 2}.get(pool, 0)]
     streams = operation.signs in (READS, WRITES) or sign == COPIES
     removes = pool == "vms" and name in ("roll-back", "delete", "delete-last-clone")
-    is_inside = first_object_goes(hosts, 10) if removes else lambda: True
+    has_begun = first_object_goes(hosts, 10) if removes else lambda: True
     throttle(hosts, pool, 4 * MIB * streams)
     daemons = hosts.daemons()
 
@@ -159,11 +159,8 @@ def test_the_working_host_dies(hosts: Cluster, pool: str, fate: str, name: str) 
             time.sleep(3)
         elif streams:
             before = moved(host)
-
-            def is_inside() -> bool:
-                return moved(host) > before + MIB
-
-        wait_for("its middle", is_inside, every=0.002)
+            wait_for("its first MiB", lambda: moved(host) > before + MIB, every=0.002)
+        wait_for("its first change", has_begun, every=0.002)
         assert not sign or command.poll() is None, "it has ended too early"
         hosts.crash(host, daemons[host], fate)
         throttle(hosts, pool, 0)

@@ -26,4 +26,6 @@ def test_web_units():
 def test_web(request, suite, name, guest, logs):
     if name == "upgrade":
         request.getfixturevalue("packages")
+    # The unit tests write there too, as the user.
+    run_script(AS_USER, "mkdir", "-p", WEBUI / ".test")
     run_script("node", "scripts/test.mjs", suite, name, cwd=WEBUI, PVC_PROGRAMS=PROGRAMS, PVC_GUEST=guest, PVC_TEST_LOGS=logs)

@@ -13,6 +13,7 @@ import time
 import pytest
 
 from rig.host import SHARED
+from rig.paths import OWN_RELEASE
 from rig.process import command, pvc, wait_for
 from rig.terminal import type_answers
 
@@ -291,7 +292,8 @@ def test_the_manual_is_in_the_packages(packages):
 
 
 def test_two_releases_from_installation_to_purge(lab, guest):
-    first, second = lab.host("hv12", "bookworm"), lab.host("hv13", "trixie")
+    """On Debian 13, both hosts have that release: its programs do not run on Debian 12."""
+    first, second = lab.host("hv12", OWN_RELEASE), lab.host("hv13", "trixie")
     lab.power_on(first, second)
     packages_are_installed_and_start_nothing(lab.hosts)
     units_are_understood(lab.hosts)

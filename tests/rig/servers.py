@@ -71,8 +71,10 @@ class Mailbox:
     def unread(self) -> list[str]:
         """The subject and the body of each. A copy of an earlier mail is left out."""
         found = []
+        # The types of Debian 12's and 13's mypy differ.
+        policy: Any = email.policy.default
         for path in sorted(Path("mail/new").glob("*"), key=lambda path: path.stat().st_mtime_ns):
-            mail: Any = email.message_from_bytes(path.read_bytes(), policy=email.policy.default)
+            mail: Any = email.message_from_bytes(path.read_bytes(), policy=policy)
             if mail["Message-ID"] not in self.seen:
                 self.seen.add(mail["Message-ID"])
                 found.append(f"{mail['Subject']}\n{mail.get_content()}".replace("\r", ""))

@@ -107,7 +107,7 @@ fn the_guide_has_every_command() {
     }
     assert!(
         guide == fresh,
-        "docs/cli.md is not what pvc is; make it so by: UPDATE_DOCS=1 cargo test -p pvc-cli guide"
+        "docs/cli.md is not what pvc is; make it so by: UPDATE_DOCS=1 cargo nextest run -p pvc-cli guide"
     );
 }
 

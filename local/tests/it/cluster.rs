@@ -52,7 +52,11 @@ async fn the_python_client_works() {
     let bench = &Bench::up(&[]).await;
     let python =
         Cmd::new("make").args(["-C", concat!(env!("CARGO_MANIFEST_DIR"), "/.."), "test-python-cluster"]);
-    let python = python.env("HOME", bench.home()).env("PVC_TEST_START", "1");
+    let mut python = python.env("HOME", bench.home()).env("PVC_TEST_START", "1");
+    // With these, the generated modules belong to the user.
+    for (name, value) in std::env::vars().filter(|(name, _)| name.starts_with("SUDO_")) {
+        python = python.env(name, value);
+    }
     python.run(bench.limit).await.unwrap_or_else(|error| panic!("{error}"));
     bench.down().await;
 }

@@ -1,7 +1,7 @@
 //! Objects as the first version stored them. These files are never rewritten, because every later version
 //! must be able to read what a released version has stored. A new format gets a directory of its own.
 //!
-//! To add a file for a new kind of object: `PVC_ADD_GOLDENS=1 cargo test -p pvc-proto goldens`.
+//! To add a file for a new kind of object: `PVC_ADD_GOLDENS=1 cargo nextest run -p pvc-proto goldens`.
 
 use std::collections::BTreeSet;
 use std::path::Path;

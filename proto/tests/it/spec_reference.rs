@@ -62,6 +62,6 @@ fn the_manual_has_every_field() {
     }
     assert!(
         std::fs::read_to_string(path).unwrap() == page,
-        "run: UPDATE_DOCS=1 cargo test -p pvc-proto spec_reference"
+        "run: UPDATE_DOCS=1 cargo nextest run -p pvc-proto spec_reference"
     );
 }
