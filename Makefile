@@ -10,6 +10,8 @@ RELEASE_DIR := $(TARGET)/release
 # hosts and guests need root; what is compiled is the user's, also under sudo
 AS_ROOT := $(if $(filter 0,$(shell id -u)),,sudo)
 AS_USER := scripts/as-user.sh
+# Tests that run as root would leave its files in the checkout.
+export PYTHONDONTWRITEBYTECODE := 1
 
 .PHONY: help
 help:
@@ -31,19 +33,26 @@ help:
 
 # ---- Building
 
-.PHONY: programs build release release-tools webui manual guest python dist-docs deb repo fix clean
+.PHONY: cluster-programs programs build release release-tools webui manual guest python dist-docs deb repo fix clean
 SHIPPED := $(addprefix -p pvc-,node backup network cli bootstrap gateway local)
-PROGRAMS := $(addprefix --bin ,pvcd pvc-backup pvc-dhcp-event pvc pvc-bootstrap pvc-api pvc-local)
+# What a local cluster needs to run VMs.
+CLUSTER_PROGRAMS := pvcd pvc-dhcp-event pvc pvc-local
+PROGRAMS := $(CLUSTER_PROGRAMS) pvc-backup pvc-bootstrap pvc-api
+# $(call programs,NAMES) is a part of `build`.
+programs = $(AS_USER) $(CARGO) build --locked --workspace $(addprefix --bin ,$(1))
 
-# The demo's part of `build`.
+cluster-programs:
+	scripts/install-deps.sh build run
+	$(call programs,$(CLUSTER_PROGRAMS))
+
 programs:
 	scripts/install-deps.sh build run
-	$(AS_USER) $(CARGO) build --locked --workspace $(PROGRAMS)
+	$(call programs,$(PROGRAMS))
 
 # Programs and tests. This runs Clippy too: see scripts/rustc-with-clippy.sh.
 build: deps
 	$(AS_USER) $(CARGO) clippy --version
-	$(AS_USER) scripts/no-warnings.sh $(CARGO) build --locked --workspace --all-targets
+	$(AS_USER) scripts/no-warnings.sh $(CARGO) build --color never --locked --workspace --all-targets
 
 # xtask writes the man pages. It is in this command so that it shares the libraries.
 release:
@@ -62,7 +71,7 @@ manual:
 	scripts/install-deps.sh manual
 	$(AS_USER) $(PYTHON) -m mkdocs build --site-dir $(TARGET)/manual
 
-guest: programs
+guest: cluster-programs
 	$(AS_USER) $(DEBUG)/pvc-local guest build $(TARGET)/guest
 
 python: deps
@@ -95,13 +104,16 @@ clean:
 
 .PHONY: demo demo-down
 demo: guest
-	$(MAKE) -o programs webui || echo "The web interface could not be built. The demo goes on without it."
+	-scripts/install-deps.sh web
 	$(AS_ROOT) $(DEBUG)/pvc-local demo --guest $(TARGET)/guest
-	@if [ -e webui/dist/index.html ]; then printf '\nThe web interface; this link signs you in:\n    '; \
-		$(AS_ROOT) $(DEBUG)/pvc-local web --webui webui/dist; fi
+	@printf '\nBuilding backups and the web interface. The first time, this takes a few minutes.\n'
+	@echo "Meanwhile, you can use the cluster in another terminal."
+	@output=$$(nice $(MAKE) webui 2>&1) || { echo "$$output" | tail -n 30; echo "This build failed. The cluster keeps running."; exit 1; }
+	@printf '\nThe web interface; this link signs you in:\n    '
+	@$(AS_ROOT) $(DEBUG)/pvc-local web --webui webui/dist
 
 demo-down:
-	@test -x $(DEBUG)/pvc-local || $(MAKE) programs
+	@test -x $(DEBUG)/pvc-local || $(MAKE) cluster-programs
 	$(AS_ROOT) $(DEBUG)/pvc-local down
 
 # ---- Tools of the tests
@@ -138,15 +150,18 @@ $(PVC_WEED) $(PVC_TOFU):
 
 # ---- Checks and tests
 
-.PHONY: lint lint-built check test test-phases test-pure test-clusters test-long test-release test-store-validated fuzz
-# The runners must not inherit --jobs: a test builds the packages with make.
+.PHONY: lint lint-built check test test-phases test-computing-lane test-waiting-lane test-long test-release test-store-validated fuzz
+# Nothing in a lane must inherit --jobs: cargo would share the two jobs, and a test builds the packages with make.
 NEXTEST := env -u MAKEFLAGS $(AS_USER) $(CARGO) nextest
 # $(call nextest,PROFILE[,RUNNER]). The profiles are in .config/nextest.toml.
 nextest = $(NEXTEST) run --locked --workspace --profile $(1) $(if $(K),--no-tests pass '$(K)') \
 	$(if $(2),--config 'target."cfg(unix)".runner = "$(strip $(2))"')
 # Cargo runs as the user, and tests that create hosts as root.
 SUDO_RUNNER := $(if $(AS_ROOT)$(SUDO_UID),sudo -E)
+# The store's tests need a real fsync, and Debian 13 has /tmp in memory.
+ON_DISK := $(SUDO_RUNNER) env TMPDIR=/var/tmp
 PYTEST := env -u MAKEFLAGS $(if $(AS_ROOT),sudo -E env "PATH=$(PATH):/usr/sbin:/sbin") $(PYTHON) -m pytest
+SERIAL_MAKE := env -u MAKEFLAGS $(MAKE)
 PHASES := $(TARGET)/phases.txt
 JUNIT := $(TARGET)/pytest.xml $(patsubst %,target/nextest/%/junit.xml,pure system timing)
 phase = /usr/bin/time --quiet --append --output $(PHASES) --format '$(1) %e %U %S %x'
@@ -169,25 +184,27 @@ test: deps
 test-phases:
 	@$(call phase,tools) $(MAKE) tools python
 	@$(if $(K),,$(call phase,lint) $(MAKE) -o python lint)
-	@$(call phase,build) $(MAKE) build
-	@$(call phase,webui) $(MAKE) -o programs webui $(if $(K),,lint-built)
-	@$(MAKE) --keep-going --jobs 2 test-pure test-clusters; status=$$?; \
-		$(call phase,timing) $(call nextest,timing,$(SUDO_RUNNER)) && exit $$status
+	@$(call phase,programs) $(call programs,$(PROGRAMS) pvc-sim xtask)
+	@$(MAKE) --keep-going --jobs 2 test-computing-lane test-waiting-lane; status=$$?; \
+		$(call phase,timing) $(call nextest,timing,$(ON_DISK)) && exit $$status
 
 # Checks that need a build.
 lint-built:
 	$(DEBUG)/xtask layers
 	$(AS_USER) npm --prefix webui --silent run check
 
-# These only compute. They get the processors while the others wait.
-test-pure:
+# These only compute. They get the processors while the other lane waits.
+test-computing-lane:
+	@$(call phase,build) nice -n 19 $(SERIAL_MAKE) build
 	@$(call phase,pure) nice -n 19 $(call nextest,pure)
 
+# pytest needs only the programs, so it runs while the Rust tests are compiled. nextest then waits for cargo's lock.
 # With K, it is no failure if pytest finds nothing (5).
-test-clusters:
+test-waiting-lane:
+	@$(call phase,webui) $(SERIAL_MAKE) -o programs webui $(if $(K),,lint-built)
 	@status=0; \
-	$(call phase,system) $(call nextest,system,$(SUDO_RUNNER)) || status=1; \
 	$(call phase,pytest) sh -c '$(PYTEST) -m "not long" --junitxml $(TARGET)/pytest.xml $(if $(K),-k "$(K)" || [ $$? = 5 ])' || status=1; \
+	$(call phase,system) $(call nextest,system,$(SUDO_RUNNER)) || status=1; \
 	exit $$status
 
 # The same test programs, with FRRouting, libvirt and so on of the Debian release that this machine does not have.
@@ -201,7 +218,7 @@ test-release: nextest programs
 
 # The store's tests with openraft's own checks, and with more power cuts and writes.
 test-store-validated: nextest
-	PVC_POWER_CUTS=$(or $(PVC_POWER_CUTS),600) PVC_CHECKPOINTED_WRITES=1000000 \
+	TMPDIR=/var/tmp PVC_POWER_CUTS=$(or $(PVC_POWER_CUTS),600) PVC_CHECKPOINTED_WRITES=1000000 \
 		$(NEXTEST) run --locked -p raft-store --cargo-profile validate --profile long
 
 test-long: tools python build webui $(PVC_WEED)
@@ -290,8 +307,8 @@ scale: bench-scale
 demo-build: release
 sushy-tools: $(SUSHY)
 test-computing: tools build ; $(call nextest,pure)
-test-timing: tools build ; $(call nextest,timing,$(SUDO_RUNNER))
-test-store: tools build ; $(call nextest,default,$(SUDO_RUNNER)) -E 'package(raft-store)'
+test-timing: tools build ; $(call nextest,timing,$(ON_DISK))
+test-store: tools build ; $(call nextest,default,$(ON_DISK)) -E 'package(raft-store)'
 test-on-hosts: tools build ; $(call nextest,system,$(SUDO_RUNNER)) -E 'package(pvc-network) | package(pvc-node)'
 test-others: tools build ; $(call nextest,system,$(SUDO_RUNNER)) -E '!package(pvc-network) & !package(pvc-node)'
 test-python: python ; $(PYTHON) -m pytest python/tests
