@@ -138,7 +138,7 @@ fn names(plan: &HostPlan, network: &Network) -> Vec<String> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::sync::Arc;
 
     use pvc_model::network::{Managed, NetworkKind, NetworkSpec, Reservation, Subnet};
@@ -159,7 +159,7 @@ mod tests {
         Device { index, name: name.into(), up, kind: Kind::Bridge(Bridge::default()), ..Device::default() }
     }
 
-    fn network(vni: u32, domain: &str, subnet: &str) -> Arc<Network> {
+    pub(crate) fn network(vni: u32, domain: &str, subnet: &str) -> Arc<Network> {
         let vni = Vni::new(vni).unwrap();
         let reserved = Reservation {
             mac: "52:54:00:00:00:01".parse().unwrap(),

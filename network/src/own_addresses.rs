@@ -22,18 +22,19 @@ pub async fn own_addresses(plan: &HostPlan, site: &Site) -> Result<Vec<IpAddr>, 
     Ok(select(plan, found))
 }
 
-/// The bridge of a removed network keeps its gateway for a moment. Reported as the host's, it would block that subnet.
+/// Addresses on the bridge of a managed or removed network are gateways, and a former one stays for a moment. Reported as the
+/// host's, it would block that subnet.
 fn lasts(plan: &HostPlan, devices: &[Device], address: &Address) -> bool {
     let Some(device) = devices.iter().find(|device| device.index == address.device) else { return false };
     let network = Vni::of_bridge(&device.name).filter(|_| is_ours(device));
-    network.is_none_or(|vni| plan.networks.iter().any(|planned| planned.vni == vni))
+    let mut bridged = plan.networks.iter().filter(|planned| planned.managed().is_none());
+    network.is_none_or(|vni| bridged.any(|planned| planned.vni == vni))
 }
 
-/// Leaves out what moves with the primary: the floating address, gateways and external IPs.
+/// Leaves out what moves with the primary: the floating address and external IPs.
 fn select(plan: &HostPlan, found: Vec<Address>) -> Vec<IpAddr> {
     let mut moving = std::collections::BTreeSet::from_iter(plan.floating);
     for managed in plan.networks.iter().filter_map(|network| network.managed()) {
-        moving.extend(managed.gateways().map(|gateway| gateway.addr()));
         moving.extend(managed.translation.held().map(IpAddr::V4));
     }
     let is_routable = |address: &IpAddr| match address {
@@ -50,10 +51,11 @@ fn select(plan: &HostPlan, found: Vec<Address>) -> Vec<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::look::tests::network;
     use crate::netlink::{Bridge, Kind};
 
     #[test]
-    fn the_gateway_of_a_removed_network_is_no_address_of_the_host() {
+    fn a_former_gateway_is_no_address_of_the_host() {
         let gateway = Address { device: 7, address: "198.19.255.1".parse().unwrap(), prefix: 29 };
         let bridge = |alias: &str| Device {
             index: 7,
@@ -66,6 +68,8 @@ mod tests {
         assert!(!lasts(&plan, &[bridge("pvc network 7370")], &gateway));
         assert!(!lasts(&plan, &[], &gateway));
         assert!(lasts(&plan, &[bridge("the administrator's")], &gateway));
+        let changed = HostPlan { networks: vec![network(7370, "a.example", "198.19.255.0/24")], ..plan };
+        assert!(!lasts(&changed, &[bridge("pvc network 7370")], &gateway));
     }
 
     #[test]
