@@ -105,6 +105,8 @@ security_driver = "none"
 cgroup_controllers = [ ]
 namespaces = [ ]
 seccomp_sandbox = 0
+# sudo forbids core files, and root in a container can't allow them again.
+max_core = 0
 stdio_handler = "logd"
 migration_address = "{address}"
 migration_host = "{address}"

@@ -117,6 +117,10 @@ class Host:
         (etc / "machine-id").write_text(f"{uuid.uuid4().hex}\n")
         (etc / "hosts").write_text("127.0.0.1 localhost\n")
         (self.root / "var/log/journal").mkdir(exist_ok=True)
+        # sudo forbids core files, and root in a container can't allow them again, as libvirt of Debian 13 would for QEMU.
+        if (etc / "libvirt/qemu.conf").exists():
+            with open(etc / "libvirt/qemu.conf", "a") as settings:
+                settings.write("max_core = 0\n")
         # With a read-only /sys, networkd does not wait for udev.
         start = "mount -o remount,bind,ro /sys && exec /usr/lib/systemd/systemd-networkd"
         drop_in = etc / "systemd/system/systemd-networkd.service.d/lab.conf"

@@ -20,7 +20,7 @@ const SOON: Duration = Duration::from_secs(20);
 const NAME: &str = "nics-of-a-real-guest";
 /// Settings that work in a network namespace: all processes run as root, and there are no cgroups.
 const QEMU_CONF: &str = "user = \"root\"\ngroup = \"root\"\ndynamic_ownership = 0\nremember_owner = 0\n\
-    security_driver = \"none\"\ncgroup_controllers = [ ]\nnamespaces = [ ]\nstdio_handler = \"file\"\n";
+    security_driver = \"none\"\ncgroup_controllers = [ ]\nnamespaces = [ ]\nstdio_handler = \"file\"\nmax_core = 0\n";
 
 #[test]
 fn a_real_guest_gets_and_changes_nics_while_it_runs() {
