@@ -77,6 +77,7 @@ def test_one_vm_is_created_changed_and_destroyed(start_cluster):
     assert pvc("vm list")["vms"] == pvc("network list")["networks"] == volumes() == []
 
 
+@pytest.mark.long
 def test_a_reseed_by_hand_is_neither_undone_nor_repeated(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + ONE_VM)
@@ -273,6 +274,7 @@ def test_a_vm_stays_in_the_state_when_its_apply_fails_or_is_interrupted(start_cl
     assert pvc("vm list")["vms"] == volumes() == []
 
 
+@pytest.mark.long
 def test_the_apply_after_an_untaint_does_what_the_creation_has_left_undone(start_cluster):
     start_cluster("--hosts 3")
     rules = 'rules = [{ name = "pg", direction = "in", protocol = "tcp", ports = [{ first = 99999 }], action = "accept" }]'
@@ -291,6 +293,7 @@ def test_the_apply_after_an_untaint_does_what_the_creation_has_left_undone(start
     assert pvc("vm info a")["desired"] == "POWER_ON"
 
 
+@pytest.mark.long
 def test_what_others_change_while_a_creation_waits_is_found(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + ONE_VM.replace("nics ", 'tags = ["nightly"]\n wait_for = "ipv4"\n nics'))
@@ -306,6 +309,7 @@ def test_what_others_change_while_a_creation_waits_is_found(start_cluster):
     assert (spec("a")["tags"], pvc("vm info a")["desired"]) == (["nightly"], "POWER_ON")
 
 
+@pytest.mark.long
 def test_a_reservation_belongs_to_one_resource(start_cluster):
     start_cluster("--hosts 1")
     pvc("network add 7 -d lan -n lan.example -i 10.7.0.0/24 -g 10.7.0.1")
@@ -323,6 +327,7 @@ def test_a_reservation_belongs_to_one_resource(start_cluster):
     assert len(pvc("network info 7")["reservations"]) == 1
 
 
+@pytest.mark.long
 def test_an_update_leaves_what_others_have_changed_since_its_plan(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + """
@@ -353,6 +358,7 @@ def test_an_update_leaves_what_others_have_changed_since_its_plan(start_cluster)
     assert pvc("network info 7")["spec"]["description"] == "other"
 
 
+@pytest.mark.long
 def test_an_update_neither_starts_nor_stops_a_vm_unless_its_plan_says_so(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + ONE_VM.replace("nics ", "priority = 1\n nics"))
@@ -372,6 +378,7 @@ def test_an_update_neither_starts_nor_stops_a_vm_unless_its_plan_says_so(start_c
     assert (spec("a")["priority"], pvc("vm info a")["desired"]) == (3, "POWER_ON")
 
 
+@pytest.mark.long
 def test_an_update_does_not_start_a_failed_vm_that_is_to_be_off(start_cluster):
     start_cluster("--hosts 1")
     boot = 'boot = { kernel = "/var/lib/pvc/volumes/shared/missing" }'
@@ -383,6 +390,7 @@ def test_an_update_does_not_start_a_failed_vm_that_is_to_be_off(start_cluster):
     assert (pvc("vm info a")["desired"], boots("a")) == ("POWER_OFF", "1")
 
 
+@pytest.mark.long
 def test_a_nic_follows_the_description_that_it_names(start_cluster):
     start_cluster("--hosts 1")
     pvc("network add 8 -d lan -n old.example -i 10.8.0.0/24 -g 10.8.0.1")
@@ -401,6 +409,7 @@ def test_a_nic_follows_the_description_that_it_names(start_cluster):
     assert spec("a")["nics"][0]["network"] == "9"
 
 
+@pytest.mark.long
 def test_imported_rules_keep_the_order_in_which_they_are_checked(start_cluster):
     start_cluster("--hosts 1")
     pvc("network add 7 -d lan -n lan.example -i 10.7.0.0/24 -g 10.7.0.1")
@@ -439,6 +448,7 @@ def test_a_list_that_turns_out_empty_opens_no_firewall(start_cluster):
     tofu.refuses("plan", "ports is an empty list")
 
 
+@pytest.mark.long
 def test_the_apply_after_an_interrupted_shutdown_waits_for_it(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + ONE_VM.replace("shutdown_grace_seconds = 1", "shutdown_grace_seconds = 3600\n wait_seconds = 2"))
@@ -454,6 +464,7 @@ def test_the_apply_after_an_interrupted_shutdown_waits_for_it(start_cluster):
 
 
 @pytest.mark.parametrize(("old", "new"), [("vcpus  = 1", "vcpus = 2"), ('"scsi"', '"virtio"')], ids=["restart", "shutdown"])
+@pytest.mark.long
 def test_the_apply_after_an_interrupted_restart_boots_the_guest_once(start_cluster, old, new):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + ONE_VM.replace("shutdown_grace_seconds = 1", "shutdown_grace_seconds = 15\n allow_restart = true"))

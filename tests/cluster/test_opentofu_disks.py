@@ -13,6 +13,7 @@ from rig.tofu import HEADER, ONE_VM, TOFU, Tofu, make_image, spec
 pytestmark = [pytest.mark.root, pytest.mark.needs(TOFU)]
 
 
+@pytest.mark.long
 def test_a_boot_disk_is_taken_back_after_its_apply_has_failed(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + ONE_VM.replace("nics ", "allow_restart = true\n nics"))
@@ -73,6 +74,7 @@ def test_a_replacement_loses_no_data_that_the_plan_does_not_name(start_cluster):
     tofu.refuses("plan", "volume a-root stays")
 
 
+@pytest.mark.long
 def test_a_new_vm_takes_volumes_of_one_that_stays(start_cluster):
     start_cluster("--hosts 1")
     make_image()
@@ -111,6 +113,7 @@ def test_no_vm_gets_a_volume_that_is_deleted_with_another_one(start_cluster):
     tofu.refuses("plan", "may be deleted with it")
 
 
+@pytest.mark.long
 def test_no_vm_gets_a_volume_of_one_whose_replacement_is_planned_at_the_same_time(start_cluster):
     start_cluster("--hosts 1")
     make_image()
@@ -129,6 +132,7 @@ def test_no_vm_gets_a_volume_of_one_whose_replacement_is_planned_at_the_same_tim
         tofu.refuses("plan", "may be deleted with it")
 
 
+@pytest.mark.long
 def test_a_destroy_keeps_a_disk_that_gets_a_volume_or_is_ignored(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + """
@@ -155,6 +159,7 @@ def test_a_destroy_keeps_a_disk_that_gets_a_volume_or_is_ignored(start_cluster):
     assert [volume(f"info {name}")["status"]["phase"] for name in ("a-root", "b-root")] == ["VOLUME_PHASE_READY"] * 2
 
 
+@pytest.mark.long
 def test_no_vm_is_destroyed_for_a_successor_that_cannot_get_its_disks(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + """
@@ -188,6 +193,7 @@ def test_no_vm_is_destroyed_for_a_successor_that_cannot_get_its_disks(start_clus
     assert volume("info ledger")["meta"]["uid"] == data
 
 
+@pytest.mark.long
 def test_a_destroy_respects_a_protected_volume_and_keeps_the_firmware_of_a_disk_that_stays(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + """
@@ -211,6 +217,7 @@ def test_a_destroy_respects_a_protected_volume_and_keeps_the_firmware_of_a_disk_
     assert volume("info a-root")["status"]["firmwareOf"] == [uid]
 
 
+@pytest.mark.long
 def test_the_next_destroy_deletes_a_volume_that_a_failed_one_has_left(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + """
@@ -236,6 +243,7 @@ def test_the_next_destroy_deletes_a_volume_that_a_failed_one_has_left(start_clus
     assert [found["meta"]["name"] for found in volumes()] == ["a-root"]
 
 
+@pytest.mark.long
 def test_no_apply_succeeds_without_the_pool_and_the_size_of_a_disk(start_cluster):
     hosts = start_cluster("--hosts 1")
     hosts.local("exec hv1 -- mkdir -p /var/lib/pvc/own")
@@ -255,6 +263,7 @@ def test_no_apply_succeeds_without_the_pool_and_the_size_of_a_disk(start_cluster
     assert int(volume("info new")["spec"]["sizeBytes"]) == 8 * MIB
 
 
+@pytest.mark.long
 def test_a_disk_that_others_add_does_not_take_the_key_of_another_one(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + ONE_VM.replace("nics ", "running = false\n nics"))
@@ -266,6 +275,7 @@ def test_a_disk_that_others_add_does_not_take_the_key_of_another_one(start_clust
     assert [found["meta"]["name"] for found in volumes()] == ["data"]
 
 
+@pytest.mark.long
 def test_an_image_is_renamed_while_it_is_in_a_drive(start_cluster):
     start_cluster("--hosts 1")
     make_image()
@@ -277,6 +287,7 @@ def test_an_image_is_renamed_while_it_is_in_a_drive(start_cluster):
     assert [disk["volume"] for disk in spec("a")["disks"] if disk["cdrom"]] == ["new"]
 
 
+@pytest.mark.long
 def test_a_forced_replacement_deletes_no_volume_whose_key_is_removed(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + ONE_VM.replace("nics ", "running = false\n nics"))
@@ -288,6 +299,7 @@ def test_a_forced_replacement_deletes_no_volume_whose_key_is_removed(start_clust
     assert [found["meta"]["name"] for found in volumes()] == ["a-data", "a-root"]
 
 
+@pytest.mark.long
 def test_a_volume_keeps_its_serial_number_under_the_key_of_another_one(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + """
@@ -308,6 +320,7 @@ def test_a_volume_keeps_its_serial_number_under_the_key_of_another_one(start_clu
         assert {disk["volume"]: disk["serial"] for disk in spec("a")["disks"]} == {name: name for name in ["a-root", *names]}
 
 
+@pytest.mark.long
 def test_no_vm_is_destroyed_for_a_successor_that_the_cluster_refuses(start_cluster):
     start_cluster("--hosts 1")
     make_image()
@@ -334,6 +347,7 @@ def test_no_vm_is_destroyed_for_a_successor_that_the_cluster_refuses(start_clust
     assert "forces replacement" in tofu.apply()
 
 
+@pytest.mark.long
 def test_no_vm_is_destroyed_for_a_successor_without_its_network_or_name(start_cluster):
     start_cluster("--hosts 1")
     pvc("vm create other --vcpus 1 --memory 32M")
@@ -355,6 +369,7 @@ def test_no_vm_is_destroyed_for_a_successor_without_its_network_or_name(start_cl
     assert [nic["network"] for nic in spec("a")["nics"]] == ["8", "8"]
 
 
+@pytest.mark.long
 def test_no_new_vm_counts_as_the_successor_of_one_whose_disk_it_takes(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + """
@@ -372,6 +387,7 @@ def test_no_new_vm_counts_as_the_successor_of_one_whose_disk_it_takes(start_clus
         tofu.refuses("plan", "may be deleted with it")
 
 
+@pytest.mark.long
 def test_no_unknown_value_hides_what_is_wrong_with_a_replacement(start_cluster):
     start_cluster("--hosts 1")
     tofu = Tofu(HEADER + """
@@ -408,6 +424,7 @@ def test_no_unknown_value_hides_what_is_wrong_with_a_replacement(start_cluster):
     tofu.refuses("plan -replace=pvc_vm.a", "would delete the volume of disk data")
 
 
+@pytest.mark.long
 def test_no_volume_is_replaced_for_an_origin_that_may_be_the_same(start_cluster):
     start_cluster("--hosts 1")
     volume("add base 2M")
@@ -422,6 +439,7 @@ def test_no_volume_is_replaced_for_an_origin_that_may_be_the_same(start_cluster)
     tofu.apply("-replace=terraform_data.base -target=terraform_data.base")
 
 
+@pytest.mark.long
 def test_a_volume_is_not_mistaken_for_one_that_was_created_with_it(start_cluster):
     hosts = start_cluster("--hosts 1")
     tofu = Tofu(HEADER + """
@@ -447,6 +465,7 @@ def test_a_volume_is_not_mistaken_for_one_that_was_created_with_it(start_cluster
     assert {found["meta"]["name"] for found in volumes()} == set(created) - {new}
 
 
+@pytest.mark.long
 def test_no_vm_is_destroyed_for_a_copy_of_an_image_on_another_node(start_cluster):
     hosts = start_cluster("--hosts 3")
     for host in ("hv1", "hv2", "hv3"):
@@ -471,6 +490,7 @@ def test_no_vm_is_destroyed_for_a_copy_of_an_image_on_another_node(start_cluster
     assert "forces replacement" in tofu.apply()
 
 
+@pytest.mark.long
 def test_no_plan_deletes_a_volume_that_it_copies(start_cluster):
     start_cluster("--hosts 1")
 
