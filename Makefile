@@ -310,7 +310,7 @@ test-computing: tools build ; $(call nextest,pure)
 test-timing: tools build ; $(call nextest,timing,$(ON_DISK))
 test-store: tools build ; $(call nextest,default,$(ON_DISK)) -E 'package(raft-store)'
 test-on-hosts: tools build ; $(call nextest,system,$(SUDO_RUNNER)) -E 'package(pvc-network) | package(pvc-node)'
-test-others: tools build ; $(call nextest,system,$(SUDO_RUNNER)) -E '!package(pvc-network) & !package(pvc-node)'
+test-others: tools python build ; $(call nextest,system,$(SUDO_RUNNER)) -E '!package(pvc-network) & !package(pvc-node)'
 test-python: python ; $(PYTHON) -m pytest python/tests
 test-python-cluster: python ; cd python && $(PYTHON) -m unittest -v tests.live_cluster
 test-web: deps webui ; $(PYTEST) -m "not long" tests/cluster/test_web.py

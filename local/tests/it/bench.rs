@@ -306,3 +306,10 @@ pub fn nothing_is_left(bench: &Bench) {
         assert!(!ours, "{:?} still runs: {cmdline}", entry.file_name());
     }
 }
+
+/// The directory with the Python client. A test must not generate it: it runs as root, and beside others that use it.
+pub fn python_client() -> PathBuf {
+    let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../python");
+    assert!(python.join("pvc/v1").exists(), "the stubs are not there: run `make python` first");
+    python
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pvc_process::Cmd;
 
-use crate::bench::{Bench, eventually, guest};
+use crate::bench::{Bench, eventually, guest, python_client};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -50,13 +50,8 @@ async fn up_survives_being_cut_off() {
 #[tokio::test]
 async fn the_python_client_works() {
     let bench = &Bench::up(&[]).await;
-    let python =
-        Cmd::new("make").args(["-C", concat!(env!("CARGO_MANIFEST_DIR"), "/.."), "test-python-cluster"]);
-    let mut python = python.env("HOME", bench.home()).env("PVC_TEST_START", "1");
-    // With these, the generated modules belong to the user.
-    for (name, value) in std::env::vars().filter(|(name, _)| name.starts_with("SUDO_")) {
-        python = python.env(name, value);
-    }
+    let python = Cmd::new("/usr/bin/python3").args(["-B", "-m", "unittest", "-v", "tests.live_cluster"]);
+    let python = python.current_dir(python_client()).env("HOME", bench.home()).env("PVC_TEST_START", "1");
     python.run(bench.limit).await.unwrap_or_else(|error| panic!("{error}"));
     bench.down().await;
 }

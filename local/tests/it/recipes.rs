@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use pvc_process::Cmd;
 
-use crate::bench::Bench;
+use crate::bench::{Bench, python_client};
 
 const PAGE: &str = include_str!("../../../docs/api-recipes.md");
-const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const TIMEOUT: Duration = Duration::from_secs(400);
 
 fn code(language: &str) -> String {
@@ -31,8 +30,7 @@ async fn the_manual_s_examples_keep_the_bytes_of_a_disk() {
     disk[510..512].copy_from_slice(&[0x55, 0xaa]);
     fs::write(bench.home().join("disk.img"), &disk).unwrap();
     fs::write(bench.home().join("recipe.py"), code("python")).unwrap();
-    let python =
-        format!("make -s -C {PROJECT} python; PYTHONPATH={PROJECT}/python /usr/bin/python3 recipe.py");
+    let python = format!("PYTHONPATH={} /usr/bin/python3 -B recipe.py", python_client().display());
     let script = Cmd::new("bash").args(["-exc", &format!("cd\n{}\n{python}", code("sh"))]);
     let script = script.env("HOME", bench.home()).env("API", api).env("TOKEN", token).env("no_proxy", "*");
     script.run(TIMEOUT).await.unwrap_or_else(|error| panic!("{error}"));

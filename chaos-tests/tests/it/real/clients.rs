@@ -201,7 +201,7 @@ async fn python_on_a_real_cluster() {
     assert!(python.join("pvc/v1").exists(), "the stubs are not there: run `make python` first");
     let output = home
         .cmd("/usr/bin/python3")
-        .args(["-m", "unittest", "-v", "tests.live_cluster"])
+        .args(["-B", "-m", "unittest", "-v", "tests.live_cluster"])
         .env("PVC_TEST_START", "1")
         .current_dir(python)
         .run(Duration::from_secs(240))
