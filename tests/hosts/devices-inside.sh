@@ -43,6 +43,20 @@ pvc storage volume clone one two --snapshot before --size 61M
 pvc storage volume snapshot roll-back one before
 has_data one
 
+step "a snapshot is taken again after a power cut in lvcreate"
+volume=$(device one)
+mkfifo /tmp/said
+# On one processor, the reader comes first. It ends lvcreate after the commit of LVM's metadata, before the kernel has the snapshot.
+taskset -c 0 chrt --idle 0 lvcreate -vvvv --snapshot --name "${volume##*/}+cut" "$volume" 2>/tmp/said &
+taskset -c 0 sh -c "sed -n '/Creating PRELOAD origin-only tree for vg0.pvc/q' && kill -KILL $!" </tmp/said
+wait $! || true
+lvs --noheadings -o lv_name "$volume+cut"
+if lvchange --activate y --ignoreactivationskip "$volume+cut"; then false; fi
+pvc storage volume snapshot add one cut
+pvc storage volume export one --snapshot cut /tmp/cut
+cmp /tmp/data /tmp/cut
+pvc storage volume snapshot remove one cut
+
 step "a VM on it grows and moves"
 pvc vm create a --disk two --vcpus 1 --memory 32M --start
 soon "pvc vm info a | grep 'two: 8 MiB'"

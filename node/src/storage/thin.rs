@@ -34,6 +34,8 @@ pub struct ThinStorage {
 /// Otherwise the initramfs would activate the volume, and assemble a guest's RAID. It lacks PVC's rule for udev.
 const SKIP_AT_BOOT: &str = "--setactivationskip=y";
 const IGNORE_SKIP: &str = "--ignoreactivationskip";
+/// ENODATA, in LVM's error: the thin pool has no device with the number of the logical volume.
+const NOT_IN_KERNEL: &str = "No data available";
 
 fn name_of(volume: Uid, snapshot: Option<&Name>) -> String {
     snapshot.map_or_else(|| format!("pvc-{volume}"), |snapshot| format!("pvc-{volume}+{snapshot}"))
@@ -175,9 +177,24 @@ impl ThinStorage {
         .await
     }
 
+    /// Whether an earlier attempt has created this logical volume. LVM lists one before the kernel has it: what a power cut has left
+    /// in between has no data, and is removed.
+    async fn was_created(&self, name: &str) -> Result<bool, StorageError> {
+        if self.find(name).await?.is_none() {
+            return Ok(false);
+        }
+        match self.run(&["lvchange", "--activate=y", IGNORE_SKIP, &self.path(name)]).await {
+            Err(StorageError::Io { source, .. }) if source.to_string().contains(NOT_IN_KERNEL) => {
+                self.remove(|found| found == name).await?;
+                Ok(false)
+            }
+            activated => activated.map(|()| true),
+        }
+    }
+
     /// Does nothing if the copy exists.
     async fn make_copy(&self, name: &str, volume: Uid, snapshot: Option<&Name>) -> Result<(), StorageError> {
-        if self.find(name).await?.is_some() {
+        if self.was_created(name).await? {
             return Ok(());
         }
         self.require(volume, snapshot).await?;
@@ -246,7 +263,7 @@ impl StorageDriver for ThinStorage {
 
     async fn create(&self, volume: Uid, size_bytes: u64) -> Result<u64, StorageError> {
         let name = name_of(volume, None);
-        if self.find(&name).await?.is_none() {
+        if !self.was_created(&name).await? {
             self.make_blank(&name, size_bytes).await?;
         }
         self.grow(volume, 0).await
