@@ -11,7 +11,7 @@ use super::{Places, earlier};
 
 /// The Debian source package that all packages of PVC are built from.
 const SOURCE: &str = "pvc";
-const DPKG_ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+const DPKG_TIMEOUT: Duration = Duration::from_secs(20);
 const REFRESHES_WITHIN: Duration = Duration::from_secs(45);
 /// Ending apt while it installs leaves packages half installed, so this is longer than any upgrade takes.
 const INSTALLS_WITHIN: Duration = Duration::from_secs(6 * 3600);
@@ -49,9 +49,9 @@ pub async fn run(places: &Places, cmd: Cmd, within: Duration) -> Result<Output, 
 /// PVC's packages on this host.
 pub async fn installed(places: &Places) -> Result<Versions, AptError> {
     let format = r"--showformat=${source:Package}\t${db:Status-Status}\t${Package}\t${Version}\n";
-    let asked = places.tool("dpkg-query").args(["--show", format]);
-    let said = run(places, asked, DPKG_ANSWERS_WITHIN).await?;
-    Ok(own_packages(&said.stdout_text()))
+    let query = places.tool("dpkg-query").args(["--show", format]);
+    let output = run(places, query, DPKG_TIMEOUT).await?;
+    Ok(own_packages(&output.stdout_text()))
 }
 
 fn own_packages(said: &str) -> Versions {
@@ -74,9 +74,9 @@ pub async fn refresh(places: &Places) -> Result<(), AptError> {
 
 /// The version of each package that apt would install.
 pub async fn offered(places: &Places, own: &Versions, deadline: Instant) -> Result<Versions, AptError> {
-    let asked = places.tool("apt-cache").arg("policy").args(own.keys());
-    let said = run(places, asked, deadline - Instant::now()).await?;
-    Ok(candidates(&said.stdout_text()))
+    let query = places.tool("apt-cache").arg("policy").args(own.keys());
+    let output = run(places, query, deadline - Instant::now()).await?;
+    Ok(candidates(&output.stdout_text()))
 }
 
 fn candidates(said: &str) -> Versions {
@@ -97,10 +97,10 @@ fn candidates(said: &str) -> Versions {
 
 /// Number of other packages that an upgrade of all packages would change.
 pub async fn updates(places: &Places, own: &Versions, deadline: Instant) -> Result<u32, AptError> {
-    let asked = places.tool("apt-get").args(["--quiet", "--simulate", "--with-new-pkgs", "upgrade"]);
-    let said = run(places, asked, deadline - Instant::now()).await?;
-    let said = said.stdout_text();
-    let changed = said.lines().filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next());
+    let query = places.tool("apt-get").args(["--quiet", "--simulate", "--with-new-pkgs", "upgrade"]);
+    let output = run(places, query, deadline - Instant::now()).await?;
+    let output = output.stdout_text();
+    let changed = output.lines().filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next());
     Ok(u32::try_from(changed.filter(|package| !own.contains_key(*package)).count()).unwrap_or(u32::MAX))
 }
 
