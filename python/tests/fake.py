@@ -233,6 +233,8 @@ class Coordinator(
 
     def TailVmLog(self, request, context):
         self.heard("TailVmLog", context)
+        # A real coordinator names the leader at the start of a stream.
+        context.send_initial_metadata((("pvc-leader", self.cluster.leader.address),))
         yield v1.LogChunk(data=b"one\n")
         yield v1.LogChunk(data=b"two\n")
         if request.follow:
