@@ -317,6 +317,7 @@ def test_ansible_waits_for_other_tasks_and_for_the_gateway(start_site):
         assert outcomes(removal.result()) == ["changed"] and not names()
 
 
+@pytest.mark.long
 def test_ansible_warns_of_a_guest_that_did_not_shut_down(start_site):
     ansible = start_site().ansible
     deaf = {"name": "deaf", "state": "started", "spec": SMALL | {"shutdown_grace_seconds": 1}}
@@ -327,6 +328,7 @@ def test_ansible_warns_of_a_guest_that_did_not_shut_down(start_site):
     assert [result.get("warnings", []) for result in results] == [[], [warning], [warning], [], []]
 
 
+@pytest.mark.long
 def test_ansible_continues_after_a_timeout(start_site):
     ansible = start_site().ansible
     # Without an operating system, a shutdown takes the whole grace period.

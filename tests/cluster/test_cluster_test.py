@@ -92,6 +92,7 @@ def throttled_disk(iops):
             daemon.terminate()
 
 
+@pytest.mark.long
 def test_a_small_mtu_and_swapped_bmcs_fail_their_own_steps(start_cluster):
     site = start_cluster()
     site.set_bmcs()

@@ -142,6 +142,7 @@ impl Site<'_> {
 }
 
 #[tokio::test]
+#[ignore = "it takes a minute"]
 async fn guests_and_the_outside_reach_each_other() {
     let bench = Bench::new();
     bench.require_pvcd();

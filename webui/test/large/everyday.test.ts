@@ -10,8 +10,8 @@ import type { AuditEntry } from '../../src/api/schema';
 import { runSteps, signedIn } from '../support/browser';
 import { eventually } from '../support/cluster';
 import { assertUnderstood } from '../support/commands';
+import { screenSteps } from '../browser/screen';
 import { formSteps } from './forms';
-import { screenSteps } from './screen';
 
 /** What is typed, and the first result. */
 const SEARCHES = {
