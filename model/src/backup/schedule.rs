@@ -69,8 +69,38 @@ fn is_pruned(world: &World, repository: &Name) -> bool {
     world.backup_tasks().any(|(_, job)| job.work == Work::Prune && job.repository == *repository)
 }
 
-/// `is_accepted`: a VM that migrates, for example, waits for a later pass.
-pub fn due_backups(
+/// One pass. `is_accepted`: a VM that migrates, for example, waits for a later one.
+pub fn due_commands(
+    world: &World,
+    plans: &[(Arc<BackupPlan>, Slots)],
+    now: Timestamp,
+    is_accepted: impl Fn(&Command) -> bool,
+) -> Vec<Command> {
+    let mut commands = Vec::new();
+    let mut unhindered = plans.to_vec();
+    for repository in world.repositories.values().filter(|repository| repository.require_writable().is_ok()) {
+        let Some(work) = due_maintenance(world, repository, now) else { continue };
+        let is_prune = work == Work::Prune;
+        let command = BackupCommand::Begin { repository: repository.meta.name.clone(), work }.into();
+        if is_accepted(&command) {
+            commands.push(command);
+            // A backup would get the repository's lock first, and may keep it for longer than a prune waits.
+            unhindered.retain(|(plan, _)| !is_prune || plan.spec.repository != repository.meta.name);
+        }
+    }
+    commands.extend(Some(BackupCommand::Sweep.into()).filter(&is_accepted));
+    commands.extend(due_backups(world, &unhindered, now, &is_accepted));
+    // Maintenance may be a prune of the target, and a backup that begins is worth waiting for. Two copies into one
+    // target would collide, so each pass starts one.
+    if commands.is_empty() {
+        unhindered.sort_by_key(|(plan, _)| plan.copy_runs(world).map(|runs| runs.began));
+        commands
+            .extend(unhindered.iter().filter_map(|(plan, _)| due_copy(world, plan, now)).find(&is_accepted));
+    }
+    commands
+}
+
+pub(crate) fn due_backups(
     world: &World,
     plans: &[(Arc<BackupPlan>, Slots)],
     now: Timestamp,
@@ -127,20 +157,21 @@ pub fn hindrance(
 }
 
 /// A copy follows the last backup of a run. During a long run, there is one every hour.
-pub fn due_copy(world: &World, plan: &BackupPlan, now: Timestamp) -> Option<Command> {
+pub(crate) fn due_copy(world: &World, plan: &BackupPlan, now: Timestamp) -> Option<Command> {
     let name = &plan.meta.name;
     let target = &plan.spec.copy.as_ref().filter(|_| !plan.spec.paused)?.repository;
-    let changed = plan.last_change(world, now)?;
-    let changed = changed.max(Some(plan.meta.updated).filter(|time| *time <= now).unwrap_or_default());
+    let updated = Some(plan.meta.updated).filter(|time| *time <= now).unwrap_or_default();
+    let changed = plan.last_change(world, now)?.max(updated);
     let is_running = world
         .backup_tasks()
         .any(|(_, job)| matches!(&job.work, Work::Create { plan: Some(plan), .. } if plan == name));
-    let is_due = plan.copy_runs(world).map_or(!is_running, |runs| {
-        let has_waited =
-            !is_running || runs.began.is_older_than(HOUR.min(plan.spec.every_seconds.into()), now);
-        let has_news = changed >= runs.began || runs.began.is_in_future(now);
-        has_news && has_waited || runs.is_retry_due(&Maintenance::Copy { plan: name.clone() }, now)
-    });
+    let runs = plan.copy_runs(world);
+    let began = runs.map_or(updated, |runs| runs.began);
+    let has_waited = !is_running || began.is_older_than(HOUR.min(plan.spec.every_seconds.into()), now);
+    let has_news = changed >= began || began.is_in_future(now);
+    let is_retried =
+        runs.is_some_and(|runs| runs.is_retry_due(&Maintenance::Copy { plan: name.clone() }, now));
+    let is_due = has_news && has_waited || is_retried;
     let work = Work::Copy { from: plan.spec.repository.clone(), plan: Some(name.clone()) };
     (is_due && !is_pruned(world, target))
         .then(|| BackupCommand::Begin { repository: target.clone(), work }.into())
@@ -200,7 +231,7 @@ fn has_changed(world: &World, since: Timestamp) -> bool {
     others.any(|meta| meta.updated > since)
 }
 
-pub fn due_maintenance(world: &World, repository: &Repository, now: Timestamp) -> Option<Work> {
+pub(crate) fn due_maintenance(world: &World, repository: &Repository, now: Timestamp) -> Option<Work> {
     let status = &repository.status;
     let is_older = |last: Option<Timestamp>, seconds| {
         last.unwrap_or(repository.meta.created).is_older_than(seconds, now)

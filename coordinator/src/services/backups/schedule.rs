@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pvc_model::backup::schedule::{due_backups, due_copy, due_maintenance};
+use pvc_model::backup::schedule::due_commands;
 use pvc_model::change::Collection;
-use pvc_model::command::BackupCommand;
 use pvc_model::{Command, World};
 use tokio::time::Instant;
 
@@ -53,21 +52,7 @@ impl BackupSchedule {
             self.shared.core.check(world, command, ACTOR).is_ok_and(|changes| !changes.is_empty())
         };
         let plans = slots::of_all(world, now);
-        let usable = world.repositories.values().filter(|repository| repository.require_writable().is_ok());
-        let maintenance = usable.filter_map(|repository| {
-            let work = due_maintenance(world, repository, now)?;
-            Some(BackupCommand::Begin { repository: repository.meta.name.clone(), work }.into())
-        });
-        let mut commands: Vec<Command> =
-            maintenance.chain([BackupCommand::Sweep.into()]).filter(changes).collect();
-        commands.extend(due_backups(world, &plans, now, changes));
-        // Maintenance may be a prune of the target, and a backup that begins is worth waiting for. Two copies into one
-        // target would collide, so each pass starts one.
-        let is_quiet = commands.is_empty();
-        let mut waiting = Vec::from_iter(plans.iter().map(|(plan, _)| plan).filter(|_| is_quiet));
-        waiting.sort_by_key(|plan| plan.copy_runs(world).map(|runs| runs.began));
-        let copies = waiting.into_iter().filter_map(|plan| due_copy(world, plan, now));
-        commands.extend(copies.filter(changes).take(1));
+        let mut commands = due_commands(world, &plans, now, changes);
         commands.extend(faults::commands(world, &plans, now));
         commands
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::backups::{back_up, end, with_repository};
 use super::pairs::hosts;
 use super::saved_vms::{MIB, begin, settle};
-use crate::backup::schedule::{covered, due_backups, due_copy, due_maintenance, hindrance};
+use crate::backup::schedule::{covered, due_backups, due_commands, due_copy, due_maintenance, hindrance};
 use crate::backup::{
     BackupPlan, DAY_SECONDS, GoodBackup, Inventory, Maintenance, MissingBackup, PlanCopy, PlanSpec,
     RepositorySpec, RestoreTest, Series, Slots, TestCriteria, Verdict, Work,
@@ -350,6 +350,36 @@ fn a_copy_follows_each_run_and_is_behind_until_it_succeeds() {
     assert!(!is_behind(&c));
     c.now += DAY;
     assert!(is_behind(&c), "it hangs");
+}
+
+#[test]
+fn a_plan_whose_backups_never_pause_gets_its_first_copy() {
+    let mut cluster = with_offsite();
+    let plan = |cluster: &Cluster| cluster.world.backup_plans[&name("nightly")].clone();
+    let copy = Some(PlanCopy { repository: name("offsite"), keep: None });
+    let spec = PlanSpec { copy, ..plan(&cluster).spec.clone() };
+    cluster.ok(BackupCommand::UpdatePlan { name: name("nightly"), spec, expected_revision: 0 }.into());
+    let slot = cluster.now;
+    begin_due(&mut cluster, slot);
+    while hosts::act(&mut cluster) {}
+    assert_eq!(begin_due(&mut cluster, slot), "c");
+    cluster.now += 2 * HOUR;
+    assert!(due_copy(&cluster.world, &plan(&cluster), Timestamp(cluster.now)).is_some());
+}
+
+#[test]
+fn no_backup_begins_together_with_a_prune() {
+    let mut cluster = with_plan();
+    let plan = Arc::clone(&cluster.world.backup_plans[&name("nightly")]);
+    let plans = [(plan, Slots { previous: Timestamp(0), last: Timestamp(cluster.now) })];
+    for work in [Work::SaveCluster, VERIFY, Work::Prune] {
+        assert_eq!(next_maintenance(&cluster), Some(work.clone()));
+        let commands = due_commands(&cluster.world, &plans, Timestamp(cluster.now), |_| true);
+        let has_backup = commands.iter().any(|command| command.vm().is_some());
+        assert_eq!(has_backup, work != Work::Prune, "{work:?}");
+        cluster.ok(commands[0].clone());
+        while hosts::act(&mut cluster) {}
+    }
 }
 
 #[test]
