@@ -102,8 +102,10 @@ pub(super) fn of(here: Here<'_>, item: &Item) -> Presence {
     let earlier = restores(world, same.uid)
         .filter(|(task, _)| task.state == TaskState::Succeeded)
         .max_by_key(|(task, _)| task.started);
+    // An image never changes.
+    let is_image = !item.is_vm && world.volumes.get(&same.name).is_some_and(|volume| volume.spec.image);
     // A new leader chooses the backups again, and the other cluster may have made newer ones since.
-    if earlier.is_some_and(|(task, _)| is_part_of_running(world, task)) {
+    if is_image || earlier.is_some_and(|(task, _)| is_part_of_running(world, task)) {
         return Presence::Present(same.name.clone());
     }
     if let Some(((_, earlier), wanted)) =
@@ -119,13 +121,12 @@ pub(super) fn of(here: Here<'_>, item: &Item) -> Presence {
     }
     // After a failover, the first site has the VM as it was before.
     let predecessor = world.cluster.as_ref().and_then(|cluster| cluster.status.restored.as_ref());
-    let is_image = !item.is_vm && world.volumes.get(&same.name).is_some_and(|volume| volume.spec.image);
     let fork = item.backup.as_ref().filter(|backup| {
         backup.cluster_id != here.cluster_id
             && predecessor.is_none_or(|restored| restored.cluster_id != backup.cluster_id)
             && time_of(backup) > same.created
     });
-    match fork.filter(|_| !is_image && !came_from_its_backup(world, item, same)) {
+    match fork.filter(|_| !came_from_its_backup(world, item, same)) {
         Some(backup) => Presence::Blocked(format!(
             "it is here, but without what cluster {} has saved in backup {}; remove it here first",
             short(&backup.cluster_id),

@@ -358,18 +358,39 @@ async fn a_hand_made_bridge_is_missing_while_no_vm_runs_on_it() {
     assert_eq!(Vec::from_iter(missing.iter().map(|part| part.subject.as_str())), ["bridge/vmbr0"]);
 }
 
-#[tokio::test]
-async fn an_image_is_restored_beside_one_that_has_its_name() {
-    let image = |meta| {
-        let mut image = volume(meta);
-        if let Object::Volume(volume) = &mut image {
-            volume.spec.image = true;
-        }
-        image
-    };
+fn image(meta: Meta) -> Object {
+    let mut image = volume(meta);
+    if let Object::Volume(volume) = &mut image {
+        volume.spec.image = true;
+    }
+    image
+}
+
+fn vault_with_image() -> Vault {
     let mut saved = backup("volume/debian-13", 2, 11, &["debian-13"]);
     saved.disks[0].image = true;
-    let contents = Vault::with([image(meta("debian-13", 2, 1))], [saved]).contents().await;
+    Vault::with([image(meta("debian-13", 2, 1))], [saved])
+}
+
+#[tokio::test]
+async fn an_image_is_present_from_whichever_backup_it_was_restored() {
+    let contents = vault_with_image().contents().await;
+    let restore = Work::Restore {
+        backup: id(300),
+        mode: RestoreMode::NewVolume,
+        replaces: Vec::new(),
+        boot: Boot::No,
+        course: Box::default(),
+    };
+    let subject = Subject::Volume { uid: uid(2), name: name("debian-13") };
+    let earlier = task(meta("earlier", 21, 400), restore, subject, TaskState::Succeeded);
+    let world = world([image(meta("debian-13", 2, 400)), earlier]);
+    assert_eq!(presence::of(here(&world), &contents.volumes[0].item), Presence::Present(name("debian-13")));
+}
+
+#[tokio::test]
+async fn an_image_is_restored_beside_one_that_has_its_name() {
+    let contents = vault_with_image().contents().await;
     let presence = |world: World| presence::of(here(&world), &contents.volumes[0].item);
     let installed = || image(meta("debian-13", 7, 200));
     assert_eq!(presence(world([installed()])), Presence::Absent);
