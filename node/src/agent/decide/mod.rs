@@ -173,7 +173,8 @@ fn keep(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mut 
         return verdict;
     }
     let Some(guest) = input.guest else { return absent(vm, placement, input, memory) };
-    if guest.incoming {
+    // A guest whose start an earlier daemon has begun looks the same, until that has ended.
+    if guest.incoming && guest.state != GuestState::Starting {
         // Left over from a failed migration to this host. It has never run, and it blocks the VM's start.
         verdict.action = Action::PowerOff;
         return verdict;

@@ -355,6 +355,19 @@ fn a_guest_whose_emulator_still_opens_its_disks_is_not_running() {
     assert_eq!(decided_by("hv1", &vm, Some(&opening), &mut memory).action, Action::PowerOff);
 }
 
+/// libvirt does not tell the job of a guest that is starting, so the adapter of a new daemon reports it as incoming.
+#[test]
+fn a_new_daemon_lets_a_guest_finish_its_start() {
+    let (mut vm, _) = on_its_way();
+    vm.migration = None;
+    let action = |state| {
+        let unknown = Guest { state, ..guest(&vm, true, 1) };
+        decided_by("hv1", &vm, Some(&unknown), &mut VmMemory::default()).action
+    };
+    assert_eq!(action(GuestState::Starting), Action::Nothing);
+    assert_eq!(action(GuestState::PausedByMigration), Action::PowerOff);
+}
+
 /// libvirt's adapter reports this state from the first press of the button on, also if the guest ignores it.
 #[test]
 fn the_nics_of_a_guest_are_changed_after_its_power_button_was_pressed() {
