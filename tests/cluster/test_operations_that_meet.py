@@ -10,7 +10,7 @@ import pytest
 
 from rig.cluster import running, volume, volumes
 from rig.disks import MIB, make_disk
-from rig.process import command, once_allowed, pvc, refused, wait_for
+from rig.process import command, once_allowed, pvc, refused, run, wait_for
 from rig.programs import SHARED, start_program
 
 pytestmark = [pytest.mark.long, pytest.mark.root]
@@ -123,6 +123,27 @@ def test_a_rollback_without_room_leaves_the_vm_as_it_was(start_cluster):
     pvc("vm snapshot remove db before")
     hosts.holds("db", "disk")
     pvc("vm start db")
+
+
+def test_a_removed_snapshot_does_not_return_after_a_power_cut(start_cluster, tmp_path):
+    """It would pass for the next snapshot of its name."""
+    hosts = start_cluster("--hosts 1")
+    disk = tmp_path / "disk.img"
+    after_the_cut = tmp_path / "after.img"
+    run(f"mke2fs -q -t ext4 {disk} 256M")
+    hosts.local(f"exec hv1 -- mount -o loop,commit=600 {disk} /mnt")
+    pvc("storage pool add own --local-directory /mnt")
+    volume("add db 4M --pool own")
+
+    def files_on_the_disk() -> str:
+        run(f"cp {disk} {after_the_cut}")
+        run(f"e2fsck -y -E journal_only {after_the_cut}")
+        return run(f"debugfs -R ls {after_the_cut}")
+
+    volume("snapshot add db before")
+    assert "@before" in files_on_the_disk()
+    volume("snapshot remove db before")
+    assert "@before" not in files_on_the_disk()
 
 
 def test_a_vm_migrates_and_restarts_while_its_new_disk_is_uploaded(start_cluster):

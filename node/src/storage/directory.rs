@@ -102,6 +102,11 @@ impl DirectoryStorage {
         super::remove_parts(&self.directory, prefix);
     }
 
+    /// Also before a copy is repeated, because the pool may have no room for both.
+    fn remove_parts_of(&self, finished: &Path) {
+        self.remove_parts(&format!(".{}.", finished.file_name().unwrap_or_default().to_string_lossy()));
+    }
+
     fn unusable(&self, detail: String) -> StorageError {
         StorageError::PoolUnusable { pool: self.pool.clone(), detail }
     }
@@ -172,8 +177,7 @@ impl DirectoryStorage {
         // Errors are ignored here and below: what is left is deleted later.
         drop(std::fs::remove_file(&part));
         if made.is_ok() {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            self.remove_parts(&format!(".{name}."));
+            self.remove_parts_of(path);
         }
         made.map_err(|stop: Stop| match stop {
             Stop::Cancelled => StorageError::Cancelled,
@@ -191,7 +195,7 @@ impl DirectoryStorage {
             Err(error) if error.kind() == ErrorKind::NotFound && path.exists() => {}
             linked => linked?,
         }
-        File::open(&*self.directory)?.sync_all()?;
+        self.sync()?;
         Ok(std::fs::metadata(path)?.len())
     }
 
@@ -203,7 +207,7 @@ impl DirectoryStorage {
             file.write_all(content)?;
             file.sync_all()?;
             std::fs::rename(&part, path)?;
-            File::open(&*self.directory)?.sync_all()
+            self.sync()
         })();
         if written.is_err() {
             drop(std::fs::remove_file(&part));
@@ -211,13 +215,18 @@ impl DirectoryStorage {
         written.map_err(self.failed(format!("write {}", path.display()), content.len() as u64))
     }
 
+    /// The file does not return after a power cut. It would pass for the next one of its name.
     fn remove(&self, path: &Path) -> Result<(), StorageError> {
-        match std::fs::remove_file(path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(self.failed(format!("remove {}", path.display()), 0)(error))
-            }
-            _ => Ok(()),
-        }
+        let removed = match std::fs::remove_file(path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            // If it is gone already, a daemon may have ended before it synced.
+            _ => self.sync(),
+        };
+        removed.map_err(self.failed(format!("remove {}", path.display()), 0))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        File::open(&*self.directory)?.sync_all()
     }
 }
 
@@ -290,6 +299,7 @@ impl StorageDriver for DirectoryStorage {
             let (source, length) = pool.origin_path(&origin)?;
             let from = File::open(&source).map_err(pool.failed(format!("open {}", source.display()), 0))?;
             let size = size_bytes.max(length);
+            pool.remove_parts_of(&path);
             pool.make(&path, size, |to| copy(&from, to, size, || pool.room(), &work))
         })
         .await
@@ -340,6 +350,7 @@ impl StorageDriver for DirectoryStorage {
                 return Err(StorageError::NoSuchVolume { pool: pool.pool.clone(), uid: volume });
             };
             let from = File::open(&source).map_err(pool.failed(format!("open {}", source.display()), 0))?;
+            pool.remove_parts_of(&path);
             let size_bytes =
                 pool.make(&path, size_bytes, |to| copy(&from, to, size_bytes, || pool.room(), &work))?;
             Ok(StoredSnapshot { name, size_bytes })
@@ -419,8 +430,9 @@ impl StorageDriver for DirectoryStorage {
     async fn delete_snapshot(&self, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {
         let name = snapshot.clone();
         self.run(vec![volume], move |pool| {
-            pool.remove_parts(&format!(".{volume}@{name}.raw."));
-            pool.remove(&pool.snapshot_path(volume, &name))?;
+            let path = pool.snapshot_path(volume, &name);
+            pool.remove_parts_of(&path);
+            pool.remove(&path)?;
             pool.delete_state_of(volume, &name)
         })
         .await

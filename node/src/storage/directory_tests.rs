@@ -89,6 +89,28 @@ async fn what_is_called_off_or_was_cut_short_leaves_nothing() {
     assert_eq!(names(directory.path()).len(), 2);
 }
 
+/// A pool may have no room for both.
+#[tokio::test]
+async fn an_interrupted_copy_is_removed_before_the_next_one_begins() {
+    let (directory, pool) = pool();
+    let first: Name = "first".parse().expect("a name");
+    let second: Name = "second".parse().expect("a name");
+    pool.create(uid(1), 8 * MIB).await.expect("made");
+    pool.snapshot(uid(1), &first, &Work::unattended()).await.expect("taken");
+    let before = names(directory.path());
+    let rolled_back = directory.path().join(format!("{}.{}.raw", uid(1), uid(90)));
+    for interrupted in [pool.volume_path(uid(2)), pool.snapshot_path(uid(1), &second), rolled_back] {
+        std::fs::write(pool.part_path(&interrupted), b"half").expect("written");
+    }
+    let work = Work::unattended();
+    work.cancel.cancel();
+    let origin = Origin { volume: uid(1), snapshot: None };
+    pool.clone_volume(uid(2), &origin, 0, &work).await.expect_err("cancelled");
+    pool.snapshot(uid(1), &second, &work).await.expect_err("cancelled");
+    pool.roll_back(uid(1), &first, uid(91), 0, &work).await.expect_err("cancelled");
+    assert_eq!(names(directory.path()), before);
+}
+
 /// The cluster has given a host up, but the host continues its work. Meanwhile another host has created or deleted the
 /// volume.
 #[tokio::test]

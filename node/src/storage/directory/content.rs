@@ -58,6 +58,8 @@ impl DirectoryStorage {
             let (source, length) = self.origin_path(&Origin { volume, snapshot: Some(snapshot.clone()) })?;
             let from = File::open(&source).map_err(self.failed(format!("open {}", source.display()), 0))?;
             let size = size_bytes.max(length);
+            // Interrupted rollbacks have left them, also under the IDs of earlier requests.
+            self.remove_parts(&format!(".{volume}."));
             self.make(&new, size, |to| {
                 copy(&from, to, size, || self.room(), work)?;
                 Ok(to.set_modified(UNWRITTEN)?)

@@ -72,7 +72,8 @@ impl DirectoryStorage {
 
     /// The pool's identity. None: there is no marker, and nothing shows whether this is the pool.
     pub(super) fn look(&self, proof: &Proof) -> Result<Option<String>, StorageError> {
-        match std::fs::metadata(&*self.directory) {
+        // Opening it makes NFS ask the server. Its cache may deny a file that another host has just created.
+        match std::fs::File::open(&*self.directory).and_then(|directory| directory.metadata()) {
             Ok(found) if found.is_dir() => {}
             Ok(_) => return Err(self.unusable(format!("{} is not a directory", self.directory.display()))),
             Err(error) => return Err(self.unusable(format!("{}: {error}", self.directory.display()))),

@@ -83,8 +83,7 @@ impl DirectoryStorage {
         for id in requests.iter().flatten() {
             let next = self.directory.join(format!("{vm}.{id}.memory"));
             // From now on no other start finds it, whatever becomes of this one.
-            let renamed = std::fs::rename(&next, &taken)
-                .and_then(|()| std::fs::File::open(&*self.directory)?.sync_all());
+            let renamed = std::fs::rename(&next, &taken).and_then(|()| self.sync());
             match renamed {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(self.failed(format!("rename {}", next.display()), 0)(error)),
