@@ -33,8 +33,10 @@ def write_raid(server: Server, device: str) -> None:
 def a_pool_is_made(first: Host, server: Server) -> None:
     shell(server, "truncate -s 1G /root/disk.img && vgcreate vg0 $(losetup --find --show /root/disk.img)")
     server.run("lvcreate", "--type", "thin-pool", "--size", "512M", "--name", "data", "vg0")
+    # LVM is slow, as with many disks.
+    server.run("systemd-run", "flock", "--exclusive", LOCK, "sleep", "8")
     pvc("storage pool add thin --lvm-thin vg0/data", on=first)
-    pvc(f"storage volume add one 16M --pool thin --node {server.name}", on=first)
+    pvc("storage volume add one 16M --pool thin", on=first)
 
 
 def the_host_leaves_a_guests_raid_alone(first: Host, server: Server) -> None:
@@ -76,6 +78,19 @@ def volumes_are_activated_only_for_use(first: Host, server: Server) -> None:
         assert first.run("md5sum", f"/root/{volume}.raw").split()[0] == server.run("md5sum", "/root/raid.img").split()[0]
 
 
+def a_refused_rollback_leaves_the_volume_usable(first: Host, server: Server) -> None:
+    """LVM makes no snapshot in a pool that is above this threshold."""
+    server.run("lvcreate", "--virtualsize", "320M", "--name", "filler", "--thinpool", "vg0/data")
+    server.run("dd", "if=/dev/zero", "of=/dev/vg0/filler", "bs=1M", "count=320", "oflag=direct", within=PATIENCE)
+    pvc("storage volume snapshot add one spare", on=first)
+    shell(server, "echo 'activation { thin_pool_autoextend_threshold=50 thin_pool_autoextend_percent=0 }' >/etc/lvm/lvmlocal.conf")
+    assert "threshold" in first.run("sh", "-c", "! pvc --yes storage volume snapshot roll-back one spare 2>&1", within=PATIENCE)
+    pvc("storage volume snapshot remove one spare", on=first)
+    server.run("lvremove", "--yes", "vg0/filler")
+    pvc("storage volume snapshot roll-back one late", on=first)
+    assert server.run("md5sum", device_of(first, "one")).split()[0] == server.run("md5sum", "/root/raid.img").split()[0]
+
+
 @pytest.mark.parametrize("release", ["bookworm", "trixie"])
 def test_a_thin_pool_under_udev_and_systemd(lab: Lab, release: str) -> None:
     first = lab.host("hv1", release)
@@ -87,3 +102,4 @@ def test_a_thin_pool_under_udev_and_systemd(lab: Lab, release: str) -> None:
     the_host_leaves_a_guests_raid_alone(first, server)
     a_change_outlives_the_daemon(first, server)
     volumes_are_activated_only_for_use(first, server)
+    a_refused_rollback_leaves_the_volume_usable(first, server)

@@ -117,7 +117,7 @@ impl ThinStorage {
 
     /// The thin pool, and the logical volumes in it.
     async fn look(&self) -> Result<(Row, Vec<Row>), StorageError> {
-        let columns = "lv_name,lv_size,pool_lv,segtype,zero,data_percent,metadata_percent,thin_id,lv_dm_path,vg_extent_size,lv_health_status";
+        let columns = "lv_name,lv_size,pool_lv,segtype,zero,data_percent,metadata_percent,thin_id,lv_dm_path,vg_extent_size,lv_health_status,lv_tags";
         let rows = lvm::report("lvs", columns, &format!("vg_name={}", self.group)).await;
         let mut rows = rows.map_err(|words| self.unusable(words))?;
         let has = |row: &Row, column, text: &str| value::<String>(row, column) == text;
@@ -308,15 +308,25 @@ impl StorageDriver for ThinStorage {
         &self,
         volume: Uid,
         snapshot: &Name,
-        _: Uid,
+        id: Uid,
         size_bytes: u64,
         _: &Work,
     ) -> Result<(), StorageError> {
-        let (name, part) = (name_of(volume, None), self.part(volume).await?);
-        self.make_copy(&part, volume, Some(snapshot)).await?;
-        // If the host dies between these two steps, the request is repeated, and needs only the snapshot.
-        self.remove(|found| found == name).await?;
-        self.run(&["lvrename", &self.group, &part, &name]).await?;
+        let name = name_of(volume, None);
+        let tag = format!("pvc-rollback-{id}");
+        let present = self.find(&name).await?;
+        if !present.as_ref().is_some_and(|row| value::<String>(row, "lv_tags").contains(&tag)) {
+            let part = self.part(volume).await?;
+            // LVM refuses the copy in a pool that is too full.
+            self.make_copy(&part, volume, Some(snapshot)).await.map_err(|error| match error {
+                StorageError::Io { .. } if present.is_some() => StorageError::NotBegun(error.into()),
+                other => other,
+            })?;
+            self.run(&["lvchange", "--addtag", &tag, &self.path(&part)]).await?;
+            // If the host dies between these two steps, the request is repeated, and needs only the snapshot.
+            self.remove(|found| found == name).await?;
+            self.run(&["lvrename", &self.group, &part, &name]).await?;
+        }
         self.grow(volume, size_bytes).await.map(drop)
     }
 
