@@ -22,10 +22,8 @@ disks=()
 for disk in "$work"/?; do disks+=(-drive "file=$disk,format=raw,if=virtio,cache=unsafe,discard=unmap"); done
 # QEMU translates a program again at each new address, and clears memory slowly.
 speed='mitigations=off norandmaps init_on_alloc=0 transparent_hugepage=never'
-# A second CPU costs half as much work again. On a busy machine, each also stalls while it waits for the other.
-cpus=$([ -n "${4:-}" ] && echo 1 || echo 2)
-# Without the AES instructions of this model, TLS is too slow for a migration.
-timeout --foreground 6000 qemu-system-x86_64 -nodefaults -display none -serial stdio -no-reboot -cpu Westmere -smp "$cpus" -m 6G \
+# Without the AES instructions of this model, TLS is too slow for a migration. With less than two free cores, daemons stall for seconds.
+timeout --foreground 6000 qemu-system-x86_64 -nodefaults -display none -serial stdio -no-reboot -cpu Westmere -smp 2 -m 6G \
   "${disks[@]}" -kernel "$root/vmlinuz" -initrd "$root/initrd.img" \
   -append 'root=/dev/vda rw console=ttyS0 quiet panic=-1 '"$speed"' init=/bin/sh -- -c "mount /dev/vdb /usr/local/bin; /usr/local/bin/run '"$3 ${4:-1/1}"'; reboot -ff"' \
   </dev/null | tee "$work/console"
