@@ -225,7 +225,11 @@ impl Firmware {
         if self.copies_variables() {
             gone(std::fs::remove_file(self.own_variables()))?;
         }
-        gone(std::fs::remove_dir_all(self.directory()))
+        // If it returned after a power cut, it would replace the state of a later rollback.
+        let directory = self.directory();
+        gone(
+            std::fs::remove_dir_all(&directory).and_then(|()| pvc_atomic_file::sync_directory_of(&directory)),
+        )
     }
 
     /// The VM is removed: what its firmware remembered goes too, from each pool in which it may be. All is tried; the first

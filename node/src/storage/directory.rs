@@ -94,17 +94,19 @@ impl DirectoryStorage {
     /// A new name for an unfinished file. It is unique, so that two hosts that do the same work never write to one
     /// file.
     fn part_path(&self, finished: &Path) -> PathBuf {
-        let name = finished.file_name().unwrap_or_default().to_string_lossy();
-        self.directory.join(format!(".{name}.{}.part", uuid::Uuid::new_v4().simple()))
+        self.directory.join(format!("{}{}.part", part_prefix(finished), uuid::Uuid::new_v4().simple()))
     }
 
     fn remove_parts(&self, prefix: &str) {
         super::remove_parts(&self.directory, prefix);
     }
 
-    /// Also before a copy is repeated, because the pool may have no room for both.
-    fn remove_parts_of(&self, finished: &Path) {
-        self.remove_parts(&format!(".{}.", finished.file_name().unwrap_or_default().to_string_lossy()));
+    /// A pool may have no room for an interrupted copy and its repeat. A host whose work is cancelled would remove the copy of its
+    /// successor.
+    fn remove_interrupted(&self, prefix: &str, work: &Work) {
+        if !work.cancel.is_cancelled() {
+            self.remove_parts(prefix);
+        }
     }
 
     fn unusable(&self, detail: String) -> StorageError {
@@ -177,7 +179,7 @@ impl DirectoryStorage {
         // Errors are ignored here and below: what is left is deleted later.
         drop(std::fs::remove_file(&part));
         if made.is_ok() {
-            self.remove_parts_of(path);
+            self.remove_parts(&part_prefix(path));
         }
         made.map_err(|stop: Stop| match stop {
             Stop::Cancelled => StorageError::Cancelled,
@@ -228,6 +230,10 @@ impl DirectoryStorage {
     fn sync(&self) -> io::Result<()> {
         File::open(&*self.directory)?.sync_all()
     }
+}
+
+fn part_prefix(finished: &Path) -> String {
+    format!(".{}.", finished.file_name().unwrap_or_default().to_string_lossy())
 }
 
 pub(crate) fn space_of(directory: &Path) -> io::Result<Space> {
@@ -299,7 +305,7 @@ impl StorageDriver for DirectoryStorage {
             let (source, length) = pool.origin_path(&origin)?;
             let from = File::open(&source).map_err(pool.failed(format!("open {}", source.display()), 0))?;
             let size = size_bytes.max(length);
-            pool.remove_parts_of(&path);
+            pool.remove_interrupted(&part_prefix(&path), &work);
             pool.make(&path, size, |to| copy(&from, to, size, || pool.room(), &work))
         })
         .await
@@ -350,7 +356,7 @@ impl StorageDriver for DirectoryStorage {
                 return Err(StorageError::NoSuchVolume { pool: pool.pool.clone(), uid: volume });
             };
             let from = File::open(&source).map_err(pool.failed(format!("open {}", source.display()), 0))?;
-            pool.remove_parts_of(&path);
+            pool.remove_interrupted(&part_prefix(&path), &work);
             let size_bytes =
                 pool.make(&path, size_bytes, |to| copy(&from, to, size_bytes, || pool.room(), &work))?;
             Ok(StoredSnapshot { name, size_bytes })
@@ -406,6 +412,7 @@ impl StorageDriver for DirectoryStorage {
             let linked = (|| {
                 let file = OpenOptions::new().read(true).write(true).open(&copy)?;
                 sparse::free_holes(&file)?;
+                pool.sync_memory(volume, &name)?;
                 pool.link(&file, &copy, &path)
             })();
             let size_bytes = linked.map_err(pool.failed(format!("write {}", path.display()), 0))?;
@@ -431,7 +438,7 @@ impl StorageDriver for DirectoryStorage {
         let name = snapshot.clone();
         self.run(vec![volume], move |pool| {
             let path = pool.snapshot_path(volume, &name);
-            pool.remove_parts_of(&path);
+            pool.remove_parts(&part_prefix(&path));
             pool.remove(&path)?;
             pool.delete_state_of(volume, &name)
         })

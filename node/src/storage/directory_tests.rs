@@ -97,18 +97,24 @@ async fn an_interrupted_copy_is_removed_before_the_next_one_begins() {
     let second: Name = "second".parse().expect("a name");
     pool.create(uid(1), 8 * MIB).await.expect("made");
     pool.snapshot(uid(1), &first, &Work::unattended()).await.expect("taken");
-    let before = names(directory.path());
     let rolled_back = directory.path().join(format!("{}.{}.raw", uid(1), uid(90)));
-    for interrupted in [pool.volume_path(uid(2)), pool.snapshot_path(uid(1), &second), rolled_back] {
-        std::fs::write(pool.part_path(&interrupted), b"half").expect("written");
-    }
-    let work = Work::unattended();
-    work.cancel.cancel();
     let origin = Origin { volume: uid(1), snapshot: None };
-    pool.clone_volume(uid(2), &origin, 0, &work).await.expect_err("cancelled");
-    pool.snapshot(uid(1), &second, &work).await.expect_err("cancelled");
-    pool.roll_back(uid(1), &first, uid(91), 0, &work).await.expect_err("cancelled");
-    assert_eq!(names(directory.path()), before);
+    let copy = async |number, work: &Work| match number {
+        0 => pool.clone_volume(uid(2), &origin, 0, work).await.is_ok(),
+        1 => pool.snapshot(uid(1), &second, work).await.is_ok(),
+        _ => pool.roll_back(uid(1), &first, uid(91), 0, work).await.is_ok(),
+    };
+    for (number, finished) in
+        [pool.volume_path(uid(2)), pool.snapshot_path(uid(1), &second), rolled_back].iter().enumerate()
+    {
+        let part = pool.part_path(finished);
+        std::fs::write(&part, b"half").expect("written");
+        let given_up = Work::unattended();
+        given_up.cancel.cancel();
+        assert!(!copy(number, &given_up).await && part.exists(), "it may be that of a successor");
+        let progress = Arc::new(move |_, _: &str| assert!(!part.exists(), "both need room"));
+        assert!(copy(number, &Work { progress, ..Work::unattended() }).await);
+    }
 }
 
 /// The cluster has given a host up, but the host continues its work. Meanwhile another host has created or deleted the

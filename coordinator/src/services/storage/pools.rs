@@ -19,10 +19,9 @@ use crate::services::shared::{name, refuse};
 
 const COPIES_DEFAULT: u32 = 3;
 const COPIES_MAX: u32 = 10;
-/// How long to wait for the nodes' first reports about a pool. The answer then shows their problems.
-const REPORTS_WITHIN: Duration = Duration::from_secs(3);
-/// LVM first scans all disks of a host. Until a node has reported, new volumes are refused.
-const LVM_REPORTS_WITHIN: Duration = Duration::from_secs(20);
+/// How long to wait for the nodes' first reports about a pool. The answer then shows their problems. A node reports all its pools
+/// together, and LVM first scans all disks.
+const REPORTS_WITHIN: Duration = Duration::from_secs(20);
 
 pub(super) async fn create(
     storage: &Storage,
@@ -113,8 +112,7 @@ fn least_copies(pool: &Name, copies: u32, asked: u32) -> Result<u32, Status> {
 }
 
 async fn when_reported(storage: &Storage, pool: &Name, warnings: Vec<String>) -> Reply<v1::Storage> {
-    let is_lvm = storage.0.core.world().is_lvm_pool(pool);
-    let until = Instant::now() + if is_lvm { LVM_REPORTS_WITHIN } else { REPORTS_WITHIN };
+    let until = Instant::now() + REPORTS_WITHIN;
     loop {
         let world = storage.0.core.world();
         let has_it = |node: &Name| world.pools.get(pool).is_none_or(|pool| pool.spec.is_on(node));

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use pvc_model::{Name, Uid};
@@ -55,18 +55,9 @@ impl DirectoryStorage {
         let new = self.directory.join(&name);
         let mut before = self.contents(volume)?;
         if !before.contains(&new) {
-            let (source, length) = self.origin_path(&Origin { volume, snapshot: Some(snapshot.clone()) })?;
-            let from = File::open(&source).map_err(self.failed(format!("open {}", source.display()), 0))?;
-            let size = size_bytes.max(length);
-            // Interrupted rollbacks have left them, also under the IDs of earlier requests.
-            self.remove_parts(&format!(".{volume}."));
-            self.make(&new, size, |to| {
-                copy(&from, to, size, || self.room(), work)?;
-                Ok(to.set_modified(UNWRITTEN)?)
-            })
-            .map_err(|error| {
-                if error.is_lack_of_room() { StorageError::NotBegun(error.into()) } else { error }
-            })?;
+            if self.size_of(&new)?.is_none() {
+                self.copy_snapshot(volume, snapshot, &new, size_bytes, work)?;
+            }
             let pointer = before[before.len() - 1].with_extension("next");
             self.make(&pointer, 0, |file| Ok(file.write_all(name.as_bytes())?))?;
             before = self.contents(volume)?;
@@ -77,6 +68,28 @@ impl DirectoryStorage {
             return Err(StorageError::Cancelled);
         };
         before[..at].iter().try_for_each(|old| self.remove(old))
+    }
+
+    fn copy_snapshot(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        new: &Path,
+        size_bytes: u64,
+        work: &Work,
+    ) -> Result<(), StorageError> {
+        let (source, length) = self.origin_path(&Origin { volume, snapshot: Some(snapshot.clone()) })?;
+        let from = File::open(&source).map_err(self.failed(format!("open {}", source.display()), 0))?;
+        let size = size_bytes.max(length);
+        // Those of earlier requests have other IDs.
+        self.remove_interrupted(&format!(".{volume}."), work);
+        let made = self.make(new, size, |to| {
+            copy(&from, to, size, || self.room(), work)?;
+            Ok(to.set_modified(UNWRITTEN)?)
+        });
+        made.map(drop).map_err(|error| {
+            if error.is_lack_of_room() { StorageError::NotBegun(error.into()) } else { error }
+        })
     }
 
     /// Deletes all files of the volume, and its snapshots.

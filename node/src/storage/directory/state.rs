@@ -68,10 +68,18 @@ impl DirectoryStorage {
         }
         self.forget_memory(vm)?;
         let next = self.directory.join(format!("{vm}.{id}.memory"));
-        match std::fs::hard_link(self.memory_path(volume, snapshot), &next) {
+        match std::fs::hard_link(self.memory_path(volume, snapshot), &next).and_then(|()| self.sync()) {
             // The snapshot is without memory.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             linked => linked.map_err(self.failed(format!("write {}", next.display()), 0)),
+        }
+    }
+
+    /// libvirt marks the file as complete, and does not sync that.
+    pub(super) fn sync_memory(&self, volume: Uid, snapshot: &Name) -> std::io::Result<()> {
+        match std::fs::File::open(self.memory_path(volume, snapshot)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            opened => opened?.sync_all(),
         }
     }
 
