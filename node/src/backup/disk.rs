@@ -47,7 +47,8 @@ impl Disk {
         marks: &DiskOrigin,
     ) -> Result<Self, String> {
         let pool: Name = disk.pool.parse().map_err(|_| "a bad pool")?;
-        let pool = pool_named(&jobs.pools.now(), &pool).cloned().map_err(|error| error.to_string())?;
+        let pools = jobs.pools.when_complete().await;
+        let pool = pool_named(&pools, &pool).cloned().map_err(|error| error.to_string())?;
         let volume = marks.volume_uid.parse().map_err(|_| "a volume without a uid")?;
         let snapshot = (!marks.snapshot.is_empty()).then(|| marks.snapshot.parse::<Name>());
         let (snapshot, mut marks, mut view) =

@@ -122,7 +122,7 @@ impl HostCalls {
             };
             let volume = volumes.iter().find(|volume| volume.meta.name == disk.volume);
             let volume = volume.ok_or_else(|| missing(format!("volume {} does not exist", disk.volume)))?;
-            let pools = self.0.pools.now();
+            let pools = self.0.pools.when_complete().await;
             let pool = pools.get(&volume.spec.pool);
             let pool = pool.ok_or_else(|| {
                 missing(format!("node {} has no pool {}", self.0.settings.node, volume.spec.pool))
@@ -289,7 +289,7 @@ impl HostService for HostCalls {
         request: Request<HostFirmwareRequest>,
     ) -> Result<Response<HostFirmware>, Status> {
         Ok(Response::new(HostFirmware {
-            data: firmware::read(&self.0.pools.now(), request.get_ref()).await?,
+            data: firmware::read(&*self.0.pools.when_complete().await, request.get_ref()).await?,
         }))
     }
 
@@ -297,7 +297,7 @@ impl HostService for HostCalls {
         &self,
         request: Request<HostFirmwareRequest>,
     ) -> Result<Response<HostFirmware>, Status> {
-        firmware::write(&self.0.pools.now(), request.into_inner()).await?;
+        firmware::write(&*self.0.pools.when_complete().await, request.into_inner()).await?;
         Ok(Response::new(HostFirmware::default()))
     }
 

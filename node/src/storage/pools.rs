@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use pvc_model::pool::PoolKind;
 use pvc_model::{Name, Pool, Uid};
+use tokio::sync::watch;
 
 use super::directory::DirectoryStorage;
 use super::rbd::RbdStorage;
 use super::thin::ThinStorage;
 use super::{StorageDriver, StorageError};
 use crate::ceph::{CephAccess, Places};
+
+const ASSIGNMENTS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Storage pools of this node, by name.
 pub type Pools = BTreeMap<Name, Arc<dyn StorageDriver>>;
@@ -40,6 +44,8 @@ pub struct PoolSet {
     /// The drivers of added pools. They stay, because they remember which directory they have seen.
     added: Arc<Mutex<BTreeMap<Uid, Arc<dyn StorageDriver>>>>,
     now: Arc<RwLock<Arc<Pools>>>,
+    /// Whether `now` has the cluster's pools.
+    is_complete: watch::Sender<bool>,
     /// The logins of Ceph's drivers. Work keeps the one that it has begun with, and so does an open image.
     logins: Arc<Mutex<Vec<Weak<CephAccess>>>>,
 }
@@ -48,12 +54,22 @@ impl PoolSet {
     pub fn new(configured: Pools, places: Option<HostPlaces>) -> Self {
         let configured = Arc::new(configured);
         let now = Arc::new(RwLock::new(configured.clone()));
-        PoolSet { configured, places, added: Arc::default(), now, logins: Arc::default() }
+        let is_complete = watch::Sender::new(places.is_none());
+        PoolSet { configured, places, added: Arc::default(), now, is_complete, logins: Arc::default() }
     }
 
     /// All pools at this moment.
     pub fn now(&self) -> Arc<Pools> {
         self.now.read().clone()
+    }
+
+    /// For the calls of coordinators. A new daemon gets them before its first assignments, which bring the cluster's pools.
+    pub async fn when_complete(&self) -> Arc<Pools> {
+        let mut is_complete = self.is_complete.subscribe();
+        drop(
+            tokio::time::timeout(ASSIGNMENTS_TIMEOUT, is_complete.wait_for(|is_complete| *is_complete)).await,
+        );
+        self.now()
     }
 
     /// Whether anything in this daemon still works as another user of Ceph, such as a backup or a download.
@@ -83,6 +99,7 @@ impl PoolSet {
             pools.insert(pool.meta.name.clone(), driver.clone());
         }
         *self.now.write() = Arc::new(pools);
+        self.is_complete.send_replace(true);
     }
 }
 
@@ -102,14 +119,16 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn an_earlier_user_of_ceph_counts_until_its_work_has_ended() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let path = directory.path();
-        let places = HostPlaces { ceph: Places::of(path, path), local: path.to_owned() };
-        let pools = PoolSet::new(Pools::new(), Some(places));
-        let vms: Name = "vms".parse().expect("a name");
-        let access = |user: &str| CephAccess {
+    fn vms() -> Name {
+        "vms".parse().expect("a name")
+    }
+
+    fn pools_in(path: &std::path::Path) -> PoolSet {
+        PoolSet::new(Pools::new(), Some(HostPlaces { ceph: Places::of(path, path), local: path.to_owned() }))
+    }
+
+    fn access(user: &str) -> CephAccess {
+        CephAccess {
             fsid: Uid::from_random(1),
             own: true,
             monitors: Vec::new(),
@@ -118,10 +137,29 @@ mod tests {
             user: user.to_owned(),
             key: Secret::new("a key"),
             admin: None,
-            pools: [vms.clone()].into(),
+            pools: [vms()].into(),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_waits_for_the_pools_of_a_new_daemon() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let pools = pools_in(directory.path());
+        assert!(pools.when_complete().await.is_empty(), "it does not wait for ever");
+        let assignments = async {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            pools.follow(Some(&access("pvc")), &[]);
         };
+        let (found, ()) = tokio::join!(pools.when_complete(), assignments);
+        assert!(found.contains_key(&vms()));
+    }
+
+    #[test]
+    fn an_earlier_user_of_ceph_counts_until_its_work_has_ended() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let pools = pools_in(directory.path());
         pools.follow(Some(&access("old")), &[]);
-        let of_a_backup = pools.now()[&vms].clone();
+        let of_a_backup = pools.now()[&vms()].clone();
         pools.follow(Some(&access("new")), &[]);
         assert!(pools.has_other_ceph_user("new"));
         drop(of_a_backup);
