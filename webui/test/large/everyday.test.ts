@@ -7,10 +7,10 @@ import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
 import { call } from '../../src/api/call';
 import type { AuditEntry } from '../../src/api/schema';
+import { screenSteps } from '../browser/screen';
 import { runSteps, signedIn } from '../support/browser';
 import { eventually } from '../support/cluster';
 import { assertUnderstood } from '../support/commands';
-import { screenSteps } from '../browser/screen';
 import { formSteps } from './forms';
 
 /** What is typed, and the first result. */
