@@ -21,7 +21,7 @@ const COPIES_DEFAULT: u32 = 3;
 const COPIES_MAX: u32 = 10;
 /// How long to wait for the nodes' first reports about a pool. The answer then shows their problems. A node reports all its pools
 /// together, and LVM first scans all disks.
-const REPORTS_WITHIN: Duration = Duration::from_secs(20);
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) async fn create(
     storage: &Storage,
@@ -112,7 +112,7 @@ fn least_copies(pool: &Name, copies: u32, asked: u32) -> Result<u32, Status> {
 }
 
 async fn when_reported(storage: &Storage, pool: &Name, warnings: Vec<String>) -> Reply<v1::Storage> {
-    let until = Instant::now() + REPORTS_WITHIN;
+    let until = Instant::now() + REPORTS_TIMEOUT;
     loop {
         let world = storage.0.core.world();
         let has_it = |node: &Name| world.pools.get(pool).is_none_or(|pool| pool.spec.is_on(node));
