@@ -31,6 +31,13 @@ impl Name {
         &self.0
     }
 
+    /// For numbers that name an object. A list looks up several of these for each VM, so only debug builds check them.
+    pub(crate) fn of_numbers(text: fmt::Arguments<'_>) -> Name {
+        let name = Name(ecow::eco_format!("{text}"));
+        debug_assert!(name.as_str().parse::<Name>().is_ok(), "{name:?}");
+        name
+    }
+
     /// "db-old" for "DB_old". A valid name stays. None: the text has no letter or digit of ASCII.
     pub fn resembling(text: &str) -> Option<Name> {
         let short = text.chars().take(NAME_LENGTH_MAX).collect::<String>().to_ascii_lowercase();

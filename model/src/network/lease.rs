@@ -74,10 +74,9 @@ impl AddressLease {
 
     /// The name of the lease for `address` in the store.
     pub fn name(network: Vni, address: IpAddr) -> Name {
-        let hex = match address {
-            IpAddr::V4(v4) => format!("{:08x}", v4.to_bits()),
-            IpAddr::V6(v6) => format!("{:032x}", v6.to_bits()),
-        };
-        format!("{network}-{hex}").parse().unwrap_or_else(|_| unreachable!("digits and a dash are a name"))
+        match address {
+            IpAddr::V4(v4) => Name::of_numbers(format_args!("{network}-{:08x}", v4.to_bits())),
+            IpAddr::V6(v6) => Name::of_numbers(format_args!("{network}-{:032x}", v6.to_bits())),
+        }
     }
 }

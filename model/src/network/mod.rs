@@ -70,7 +70,7 @@ impl Vni {
 
     /// The name of the network's object in the store.
     pub fn name(self) -> Name {
-        self.0.to_string().parse().unwrap_or_else(|_| unreachable!("digits are a name"))
+        Name::of_numbers(format_args!("{self}"))
     }
 
     /// The bridge on each host to which the NICs of guests are connected.

@@ -3,7 +3,9 @@
 //!
 //! What must never happen here: two releases compute different checksums for one spec.
 
-use super::{IoLimits, ObservedPhase, Vm, VmSpec};
+use std::fmt::{self, Write};
+
+use super::{Disk, IoLimits, ObservedPhase, Vm, VmSpec};
 use crate::feature;
 use crate::task::Task;
 use crate::time::Timestamp;
@@ -14,28 +16,45 @@ const HOT_PLUG_SECONDS_MAX: u64 = 30;
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
+/// The FNV-1a hash of what is written to it. A list hashes each of its VMs, so the text is not kept.
+struct Fnv(u64);
+
+impl Write for Fnv {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        self.0 = text.bytes().fold(self.0, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME));
+        Ok(())
+    }
+}
+
 impl VmSpec {
     /// Of what can be hot-plugged: vCPUs, memory, disks, CDs and NICs, with their limits. Never 0.
     pub fn devices_checksum(&self) -> u64 {
-        let mut lines = vec![format!("{} {}", self.vcpus, self.memory_mib)];
-        for disk in &self.disks {
-            lines.push(disk.volume.to_string());
-            if disk.limits != IoLimits::default() {
-                lines.push(format!("{} {}", disk.limits.operations_per_second, disk.limits.bytes_per_second));
+        let mut hash = Fnv(FNV_OFFSET);
+        self.write_devices(&mut hash).expect("a hash takes any text");
+        hash.0.max(1)
+    }
+
+    fn write_devices(&self, out: &mut impl Write) -> fmt::Result {
+        write!(out, "{} {}", self.vcpus, self.memory_mib)?;
+        for Disk { volume, limits, .. } in &self.disks {
+            write!(out, "\n{volume}")?;
+            if *limits != IoLimits::default() {
+                write!(out, "\n{} {}", limits.operations_per_second, limits.bytes_per_second)?;
             }
         }
         for nic in &self.nics {
-            let mac = nic.mac.map(|mac| mac.to_string()).unwrap_or_default();
-            lines.push(format!("{mac} {} {}", nic.attachment.bridge(), nic.link_up));
+            writeln!(out)?;
+            if let Some(mac) = nic.mac {
+                write!(out, "{mac}")?;
+            }
+            write!(out, " {} {}", nic.attachment.bridge(), nic.link_up)?;
             for (direction, rate) in [("in", &nic.rate_in), ("out", &nic.rate_out)] {
-                lines.extend(rate.iter().map(|rate| {
-                    let peak = rate.peak_kbit.unwrap_or(0);
-                    format!("{direction} {} {peak} {}", rate.average_kbit, rate.burst_kib.unwrap_or(0))
-                }));
+                let Some(rate) = rate else { continue };
+                let peak = rate.peak_kbit.unwrap_or(0);
+                write!(out, "\n{direction} {} {peak} {}", rate.average_kbit, rate.burst_kib.unwrap_or(0))?;
             }
         }
-        let mix = |sum: u64, byte: u8| (sum ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
-        lines.join("\n").bytes().fold(FNV_OFFSET, mix).max(1)
+        Ok(())
     }
 }
 
@@ -60,7 +79,7 @@ mod tests {
     use super::*;
     use crate::network::Attachment;
     use crate::testing::disk;
-    use crate::vm::{Mac, Nic};
+    use crate::vm::{Mac, Nic, Rate};
 
     #[test]
     fn the_checksum_of_devices_is_the_same_in_every_release() {
@@ -68,5 +87,19 @@ mod tests {
             Nic { mac: Some(Mac([0x52, 0x54, 0, 0, 0, 1])), ..Nic::new(Attachment::Bridge("br0".into())) };
         let spec = VmSpec { disks: vec![disk("root", 1)], nics: vec![nic], ..VmSpec::new(1, 128) };
         assert_eq!(spec.devices_checksum(), 0x70f8_8733_902c_b94e);
+    }
+
+    #[test]
+    fn the_checksum_of_limited_devices_is_the_same_in_every_release() {
+        let limits = IoLimits { operations_per_second: 500, bytes_per_second: 1_000_000 };
+        let nic = Nic {
+            link_up: false,
+            rate_in: Some(Rate { average_kbit: 800, peak_kbit: None, burst_kib: None }),
+            rate_out: Some(Rate { average_kbit: 1600, peak_kbit: Some(3200), burst_kib: Some(64) }),
+            ..Nic::new(Attachment::Bridge("br0".into()))
+        };
+        let disks = vec![Disk { limits, ..disk("root", 1) }, disk("data", 1)];
+        let spec = VmSpec { disks, nics: vec![nic], ..VmSpec::new(2, 256) };
+        assert_eq!(spec.devices_checksum(), 0xd040_360f_71f9_2a34);
     }
 }
