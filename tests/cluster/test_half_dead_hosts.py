@@ -3,6 +3,7 @@
 import os
 import re
 import shutil
+import struct
 import time
 from pathlib import Path
 
@@ -211,6 +212,36 @@ def test_writes_that_fail_block_the_vm_also_after_a_remount_and_a_new_daemon(sta
         time.sleep(1)
     wait_for("its restart", lambda: running_on("db"), within=HANG_TIMEOUT + 60, every=1)
     assert_writer_goes_on(earlier)
+
+
+def writing_boot_sector():
+    """Writes 128 MiB through the BIOS, because the test guest has no driver for SCSI disks."""
+    code = bytes.fromhex(
+        "31c0 8ed8 b90010"  # ds = 0; cx = 4096
+        "be207c b80043 cd13"  # write what the packet at 0x7c20 describes
+        "6683 06287c 40 e2f0"  # its sector += 64; repeat cx times
+        "f4 ebfd"  # halt
+    )
+    packet = struct.pack("<HHHHQ", 16, 64, 0x7C00, 0, 64)
+    return (code.ljust(0x20, b"\0") + packet).ljust(510, b"\0") + b"\x55\xaa"
+
+
+def test_a_full_pool_only_pauses_a_vm_with_a_scsi_disk(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    hosts.local("exec hv1 mkdir /var/lib/pvc/small")
+    hosts.local("exec hv1 mount -t tmpfs -o size=100M small /var/lib/pvc/small")
+    pvc("storage pool add small --local-directory /var/lib/pvc/small")
+    Path("db").write_bytes(writing_boot_sector())
+    volume("import db db --raw --pool small --node hv1")
+    volume("resize db 200M")
+    start("db", "hv1", "--disk db,bus=scsi")
+    wait_for("its pause", lambda: "can't be read or written" in status("db").get("reason", ""), within=60, every=1)
+    for _ in range(30):
+        assert running_on("db") == "hv1"
+        time.sleep(1)
+    hosts.local("exec hv1 mount -o remount,size=500M /var/lib/pvc/small")
+    wait_for("the end of its fault", lambda: not status("db").get("reason") and not fault("vm-stalled.db"), within=60, every=1)
+    assert running_on("db") == "hv1" and "lastRestart" not in status("db")
 
 
 def test_a_frozen_libvirtd(start_cluster):

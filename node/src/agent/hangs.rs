@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::io_errors::IoErrors;
 use super::view::NodeView;
 use super::{Agent, Done, pool_checks};
-use crate::hypervisor::{EmulatorState, Guest};
+use crate::hypervisor::{EmulatorState, Guest, GuestState};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// Completed I/O shows for this long that a pool works. Quiet guests write about twice a minute.
@@ -99,12 +99,15 @@ impl Hangs {
         }
     }
 
-    /// Takes note of incoming guests, and forgets those that have ended.
+    /// Takes note of incoming and paused guests, and forgets those that have ended.
     pub fn record_guests(&mut self, guests: &[Guest]) {
         self.incoming = guests.iter().filter(|guest| guest.incoming).map(|guest| guest.uid).collect();
         let listed: BTreeSet<Uid> = guests.iter().map(|guest| guest.uid).collect();
         self.emulators.retain(|uid| listed.contains(uid));
         self.io_errors.retain(|uid, _| listed.contains(uid));
+        for guest in guests.iter().filter(|guest| guest.state == GuestState::DiskError) {
+            self.io_errors.entry(guest.uid).or_default().record_pause();
+        }
     }
 
     pub fn is_emulator_hung(&self, uid: Uid) -> bool {

@@ -1,14 +1,20 @@
 //! Judges the I/O errors of one guest by its emulator's counters. Pure.
 //!
-//! What must never happen here: a guest is blocked by a disk that it still writes to, or by old errors that a new daemon finds.
+//! What must never happen here: a guest is blocked by a disk that it still writes to, by old errors that a new daemon finds, or by
+//! errors that only paused it.
 
 use std::collections::BTreeMap;
 
 use crate::hypervisor::DiskIo;
 
+/// The probe that was running during a pause, and the next one.
+const PROBES_OF_A_PAUSE: u8 = 2;
+
 #[derive(Clone, Copy, Default)]
 struct Disk {
     io: DiskIo,
+    /// The guest has got an error from it.
+    has_failed: bool,
     /// No write is known to have succeeded after the last failed one.
     is_failing: bool,
 }
@@ -19,6 +25,8 @@ pub(super) struct IoErrors {
     /// Only a daemon before this one has read the counters.
     is_adopted: bool,
     disks: BTreeMap<String, Disk>,
+    /// The failures in so many of the next probes may only have paused the guest.
+    excused_probes: u8,
     /// A request has failed since the guest's start on this host.
     pub has_any: bool,
     /// A write has failed, and its disk has completed none since.
@@ -28,24 +36,40 @@ pub(super) struct IoErrors {
 impl IoErrors {
     /// Continues from the report of the daemon before.
     pub fn adopted(has_any: bool, is_blocked: bool) -> Self {
-        IoErrors { is_adopted: true, disks: BTreeMap::new(), has_any, is_blocked }
+        IoErrors { is_adopted: true, has_any, is_blocked, ..IoErrors::default() }
+    }
+
+    /// The emulator has paused the guest, and will repeat the request. QEMU counts it as failed if the disk is SCSI.
+    pub fn record_pause(&mut self) {
+        self.excused_probes = PROBES_OF_A_PAUSE;
+        self.is_blocked = false;
     }
 
     pub fn record(&mut self, counters: BTreeMap<String, DiskIo>) {
         let before = std::mem::take(self);
+        let is_excused = before.excused_probes > 0;
+        self.excused_probes = before.excused_probes.saturating_sub(1);
         for (name, io) in counters {
             let last = match before.is_adopted {
-                true => Disk { io, is_failing: before.is_blocked },
+                true => Disk { io, has_failed: before.has_any, is_failing: before.is_blocked },
                 false => before.disks.get(&name).copied().unwrap_or_default(),
             };
             let has_written = io.writes != last.io.writes;
-            let is_failing = io.failed_writes > last.io.failed_writes
+            // After a pause, the repeated request is the write that has succeeded.
+            let is_failing = io.failed_writes > last.io.failed_writes && !(is_excused && has_written)
                 || last.is_failing && io.failed_writes > 0 && !has_written;
-            self.has_any |= io.failed_writes > 0 || io.failed_reads > 0;
-            self.is_blocked |= is_failing && !has_written;
-            self.disks.insert(name, Disk { io, is_failing });
+            let blocks = is_failing && !has_written && !is_excused;
+            let has_new_error = !is_excused && failures(io) > failures(last.io);
+            let has_failed = blocks || has_new_error || last.has_failed && failures(io) > 0;
+            self.has_any |= has_failed;
+            self.is_blocked |= blocks;
+            self.disks.insert(name, Disk { io, has_failed, is_failing });
         }
     }
+}
+
+fn failures(io: DiskIo) -> u64 {
+    io.failed_writes + io.failed_reads
 }
 
 #[cfg(test)]
@@ -81,6 +105,15 @@ mod tests {
         for _ in 0..2 {
             errors.record([("cd".to_owned(), DiskIo { failed_reads: 1, ..DiskIo::default() })].into());
             assert!(errors.has_any && !errors.is_blocked);
+        }
+    }
+
+    #[test]
+    fn after_a_pause_a_guest_is_blocked_only_if_the_repeated_write_fails() {
+        for (writes, is_blocked) in [(1, false), (0, true)] {
+            let mut errors = IoErrors::default();
+            errors.record_pause();
+            assert_eq!(blocked(errors, &[[0, 1], [writes, 2], [writes, 2]]), [false, false, is_blocked]);
         }
     }
 

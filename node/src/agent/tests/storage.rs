@@ -123,6 +123,26 @@ async fn a_guest_stopped_by_a_full_pool_goes_on_when_there_is_room() {
     assert_eq!((lab.reason("a").as_str(), state(&lab), lab.boots("a")), ("", GuestState::Running, 1));
 }
 
+/// QEMU counts the request that paused the guest as failed, if the disk is SCSI.
+#[tokio::test(start_paused = true)]
+async fn a_full_pool_blocks_no_guest_with_a_scsi_disk() {
+    let lab = lab(&["hv1"]).await;
+    lab.ok(StartVm { name: name("a"), node: None });
+    lab.pass(3.0).await;
+    let uid = lab.vm("a").uid();
+    let storage = || lab.leader.world().nodes[&name("hv1")].status.facts.storage.clone();
+    lab.pool.faults(|faults| faults.full = true);
+    lab.hosts.stand(uid, GuestState::DiskError);
+    lab.hosts.faults(&name("hv1"), |faults| faults.failing_writes.extend([uid]));
+    lab.pass(LONG).await;
+    assert!(storage().blocked.is_empty());
+    lab.hosts.faults(&name("hv1"), |faults| faults.failing_writes.clear());
+    lab.pool.faults(|faults| faults.full = false);
+    lab.pass(LONG).await;
+    assert_eq!((lab.phase("a"), lab.boots("a")), (VmPhase::Running, 1));
+    assert!(storage().stalled.is_empty(), "{:?}", storage().stalled);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_guest_that_sleeps_is_woken_by_a_start_and_by_nothing_else() {
     let lab = lab(&["hv1"]).await;
