@@ -33,6 +33,19 @@ async fn ceph_blocks_a_host_after_the_delay_and_not_before() {
     assert_eq!(house.phase("hv4").await, Some(FencePhase::Fenced));
 }
 
+/// With some of these times, the delay ends during a reading.
+#[tokio::test(start_paused = true)]
+async fn a_host_is_power_cycled_although_ceph_is_faster_than_its_bmc() {
+    for seconds in 2..=5 {
+        let house = House::new().await;
+        house.use_ceph().await;
+        house.rack.slow(BMC, Duration::from_secs(seconds));
+        house.silence(&["hv4"]);
+        sleep(Duration::from_secs(120)).await;
+        assert_eq!((house.offs().len(), house.rack.power("hv4")), (1, PowerState::On), "{seconds} s");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_host_that_was_silent_while_recovery_was_disarmed_gets_the_whole_delay() {
     let house = House::new().await;

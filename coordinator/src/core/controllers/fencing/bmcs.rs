@@ -36,6 +36,8 @@ struct Asked {
     last_order: Order,
     /// A request in progress, and how long to wait for its answer.
     pending: Option<(Order, Instant)>,
+    /// The order to power off had to wait for a reading, and has not been sent since.
+    is_off_deferred: bool,
     again: Instant,
     failure: Option<String>,
     reading: Reading,
@@ -77,6 +79,7 @@ impl<S: LeaderContext> Bmcs<S> {
             bmc: access.bmc.clone(),
             last_order: order,
             pending: None,
+            is_off_deferred: false,
             again: now,
             failure: None,
             reading: Reading::NotOff,
@@ -88,7 +91,9 @@ impl<S: LeaderContext> Bmcs<S> {
             *asked = fresh();
         }
         let is_too_soon = asked.last_order == order && asked.again > now;
-        if asked.pending.is_some_and(|(_, until)| until > now) || is_too_soon {
+        let pending = asked.pending.filter(|(_, until)| *until > now).map(|(order, _)| order);
+        asked.is_off_deferred = order == Order::Off && pending == Some(Order::Look);
+        if pending.is_some() || is_too_soon {
             return;
         }
         asked.last_order = order;
@@ -161,6 +166,16 @@ impl<S: LeaderContext> Bmcs<S> {
     pub fn may_strike(&self, node: &Name) -> bool {
         let pending = self.asked.get(node).and_then(|asked| asked.pending);
         pending.is_some_and(|(order, until)| order == Order::Off && until > Instant::now())
+    }
+
+    pub fn is_off_deferred(&self, node: &Name, epoch: u64) -> bool {
+        self.asked.get(node).is_some_and(|asked| asked.epoch == epoch && asked.is_off_deferred)
+    }
+
+    pub fn forget_deferred_off(&mut self, node: &Name) {
+        if let Some(asked) = self.asked.get_mut(node) {
+            asked.is_off_deferred = false;
+        }
     }
 
     /// Whether the power was read as off for this fence, and the node was not switched on again.

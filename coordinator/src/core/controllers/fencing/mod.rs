@@ -264,8 +264,7 @@ impl<S: LeaderContext> Fencing<S> {
         if !self.coordinator.quorum_acked() {
             return None;
         }
-        let is_returning =
-            self.unreachable.answered(name).is_some_and(|at| at.first.elapsed() < RECONNECT_TIMEOUT);
+        let is_returning = self.is_returning(name);
         // The work may have ended only now, so the fence delay begins again.
         let was_expected = self.expected.get(name).is_some_and(|at| at.elapsed() <= world.fence_delay());
         let may_cut_off = may_cut_off(&self.coordinator, name, epoch)
@@ -291,6 +290,10 @@ impl<S: LeaderContext> Fencing<S> {
             }
         }
         self.by_lease(world, node, epoch)
+    }
+
+    fn is_returning(&self, name: &Name) -> bool {
+        self.unreachable.answered(name).is_some_and(|at| at.first.elapsed() < RECONNECT_TIMEOUT)
     }
 
     fn delay_block(&mut self, world: &World, name: &Name) {
@@ -344,6 +347,7 @@ impl<S: LeaderContext> Fencing<S> {
         let (since, epoch) = (self.stands_since(name, fence), fence.epoch);
         let by_power = fence.proof.as_ref().is_some_and(|proof| proof.kind == ProofKind::Power);
         if node.is_reachable() {
+            self.bmcs.forget_deferred_off(name);
             // A heartbeat from before the power-off would count as a return without a boot, and so against the BMC.
             let heard_ago = self.coordinator.heartbeats().heard_ago(name);
             let is_new = node.status.session_began.is_some_and(|began| began >= fence.since)
@@ -372,13 +376,17 @@ impl<S: LeaderContext> Fencing<S> {
         if off && since.elapsed() >= POWER_ON_AFTER && may_power_on(&self.coordinator, name) {
             self.bmcs.ask(BmcAccess::of(node)?, epoch, Order::On);
         } else if !off
-            && self.inherited.contains_key(name)
             && !self.bmcs.has_powered_on(name, epoch)
             && may_have_cut_power(node, now)
             && distrust(world, node).is_none()
         {
-            // Only the former leader has heard what became of its order.
-            self.bmcs.ask(BmcAccess::of(node)?, epoch, Order::Look);
+            if self.bmcs.is_off_deferred(name, epoch) && !self.is_returning(name) {
+                // Ceph was faster than the BMC. Its proof ends neither a frozen host nor the guests of one that is cut off.
+                self.bmcs.ask(BmcAccess::of(node)?, epoch, Order::Off);
+            } else if self.inherited.contains_key(name) {
+                // Only the former leader has heard what became of its order.
+                self.bmcs.ask(BmcAccess::of(node)?, epoch, Order::Look);
+            }
         }
         None
     }
