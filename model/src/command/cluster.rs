@@ -1,6 +1,7 @@
 //! The cluster's settings, and which coordinators vote.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 
@@ -17,7 +18,7 @@ use crate::feature::{Levels, raise_to};
 use crate::fence::DELAY_RANGE;
 use crate::hang;
 use crate::name::Name;
-use crate::network::check_translation::outside_user;
+use crate::network::check_translation::{outside_user, owner_of};
 use crate::node::{Node, NodeRole};
 use crate::primary::{Cidr, Device, Floating};
 use crate::rejection::Rejection;
@@ -40,6 +41,7 @@ impl FloatingPatch {
             Some(Some(address)) => Some(address),
             None => old.as_ref().map(|old| old.address),
         };
+        let old_address = old.as_ref().map(|old| old.address.address);
         let device = self.device.clone().or_else(|| old.map(|old| old.device));
         let incomplete = |what: &str| {
             let help = "pvc cluster set --floating-address 10.0.0.9/24 --floating-device br-cluster";
@@ -51,26 +53,22 @@ impl FloatingPatch {
             (Some(_), None) => incomplete("the device that carries it"),
             (None, Some(_)) => incomplete("the address"),
             (Some(address), Some(device)) => {
-                let own = |node: &&std::sync::Arc<Node>| {
-                    let socket = node.status.address.parse::<std::net::SocketAddr>();
-                    socket.is_ok_and(|socket| socket.ip() == address.address)
-                };
-                if let Some(network) = outside_user(world, address.address) {
-                    let detail = format!("{} is an external IP of {}", address.address, network.called());
-                    return Err(Rejection::invalid("floating-address-free", SUBJECT, detail)
-                        .help("choose an address that no network uses"));
+                if old_address != Some(address.address) {
+                    refuse_taken_address(world, address.address)?;
                 }
-                match world.nodes.values().find(own) {
-                    Some(node) => {
-                        let detail = format!("{} is the address of node {}", address.address, node.meta.name);
-                        Err(Rejection::invalid("floating-address-free", SUBJECT, detail)
-                            .help("choose an address that no host has"))
-                    }
-                    None => Ok(Some(Floating { address, device })),
-                }
+                Ok(Some(Floating { address, device }))
             }
         }
     }
+}
+
+/// The primary announces the floating address, and removes it at a hand-over, whoever else has it.
+fn refuse_taken_address(world: &World, address: IpAddr) -> Result<(), Rejection> {
+    let external =
+        outside_user(world, address).map(|network| format!("an external IP of {}", network.called()));
+    let Some(owner) = external.or_else(|| owner_of(world, address)) else { return Ok(()) };
+    Err(Rejection::invalid("floating-address-free", SUBJECT, format!("{address} is {owner}"))
+        .help("choose an address that no machine has; if a host's route or name server is meant to be the primary, remove that entry first"))
 }
 
 /// Changes of the cluster's settings. Unset fields stay unchanged.

@@ -197,12 +197,24 @@ fn in_use(subject: &str, detail: String) -> Rejection {
 /// An outside address is on the primary, so nobody else may have it.
 fn refuse_address_of_others(world: &World, subject: &str, address: Ipv4Addr) -> Result<(), Rejection> {
     let address = IpAddr::V4(address);
-    let owner = dependencies(world).into_iter().find(|other| other.address == address && !other.may_be_guest);
-    let whose = owner.map(|owner| format!("is {}", owner.description));
-    let inside = || network_with(world, address).map(|network| format!("is in {}", network.called()));
+    let inside = || network_with(world, address).map(|network| format!("in {}", network.called()));
+    match owner_of(world, address).or_else(inside) {
+        Some(owner) => {
+            let detail = format!("the external IP {address} is {owner}");
+            Err(Rejection::precondition("outside-address-free", subject, detail)
+                .help("choose an address of the site that no machine has"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Who would lose this address if the primary took it: "the address of a router of node hv1".
+pub(crate) fn owner_of(world: &World, address: IpAddr) -> Option<String> {
+    let hardware =
+        dependencies(world).into_iter().find(|other| other.address == address && !other.may_be_guest);
     let fabric = world.settings().fabric;
     let serves = fabric.forwarders.iter().chain(&fabric.zone_secondaries).any(|server| *server == address);
-    let server = || serves.then(|| "is the address of a name server that the cluster uses".to_owned());
+    let server = || serves.then(|| "the address of a name server that the cluster uses".to_owned());
     let of_node = |node: &crate::Node| {
         let name = &node.meta.name;
         let facts = &node.status.facts;
@@ -211,20 +223,13 @@ fn refuse_address_of_others(world: &World, subject: &str, address: Ipv4Addr) -> 
             .network_health
             .dependencies
             .get(&address)
-            .map(|purpose| format!("is the address of {purpose} of node {name}"));
-        purpose.or_else(|| is_own.then(|| format!("is an address of node {name}")))
+            .map(|purpose| format!("the address of {purpose} of node {name}"));
+        purpose.or_else(|| is_own.then(|| format!("an address of node {name}")))
     };
     let reported = || {
         world.nodes.values().find_map(|node| of_node(node)).filter(|_| outside_user(world, address).is_none())
     };
-    match whose.or_else(inside).or_else(server).or_else(reported) {
-        Some(whose) => {
-            let detail = format!("the external IP {address} {whose}");
-            Err(Rejection::precondition("outside-address-free", subject, detail)
-                .help("choose an address of the site that no machine has"))
-        }
-        None => Ok(()),
-    }
+    hardware.map(|owner| owner.description).or_else(server).or_else(reported)
 }
 
 /// The network that uses this address outside, for a port forward or for one of its guests.

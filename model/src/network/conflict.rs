@@ -6,10 +6,25 @@ use std::net::IpAddr;
 use super::check::overlap;
 use super::check_translation::refuse_taken;
 use super::dependency::{Dependency, covers, dependencies, is_guest};
-use super::{Managed, Network};
+use super::{HostNetwork, Managed, Network, Vni};
 use crate::name::Name;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::world::World;
+
+/// The client network that a NIC's `network` names. Refuses a word that also names a network of the hosts, because the VM would
+/// be among them, without the firewall.
+pub fn client_network_of_nic(world: &World, text: &str) -> Result<Option<Vni>, Rejection> {
+    let Some(network) = text.parse().ok().and_then(|name| world.network(&name).ok()) else { return Ok(None) };
+    if text.parse::<HostNetwork>().is_err() {
+        return Ok(Some(network.vni));
+    }
+    let vni = network.vni;
+    let detail = format!("{text} is both its description and a network of the hosts");
+    let help = format!(
+        "use {vni} for this network; for that of the hosts, first: pvc network modify {vni} --description NAME"
+    );
+    Err(Rejection::invalid("network-ambiguous", network.subject(), detail).help(help))
+}
 
 /// Refuses the new or changed `network` if it conflicts with another object.
 pub fn refuse_conflicts(world: &World, network: &Network) -> Result<(), Rejection> {

@@ -203,7 +203,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         lease: lease.clone(),
         view: role_view.clone(),
         addresses: Arc::new(IpRoute),
-        record: Record::at(&config.data_dir.join("floating-address")),
+        record: floating_record(&config),
         networks: networks.health(),
         outside: networks.outside(),
     };
@@ -374,6 +374,10 @@ async fn leave_in_order(deps: leave::Deps, limit: &ending::Limit) {
 struct HostSettings {
     node: pvc_model::Name,
     agent: Settings,
+}
+
+fn floating_record(config: &DaemonConfig) -> Record {
+    Record::at(&config.data_dir.join("floating-address"))
 }
 
 fn host_settings(config: &DaemonConfig) -> anyhow::Result<HostSettings> {

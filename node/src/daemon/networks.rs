@@ -106,7 +106,8 @@ pub(super) async fn start(
     ];
     let (found, obstacles) = watch::channel(network::Obstacles::new());
     let (readdressed, (own, addresses)) = (Arc::new(Notify::new()), watch::channel(None));
-    tasks.spawn(network::find_addresses(site.clone(), plan.clone(), readdressed.clone(), own));
+    let floating = super::floating_record(config);
+    tasks.spawn(network::find_addresses(site.clone(), plan.clone(), floating, readdressed.clone(), own));
     let (publish, probed) = watch::channel(NetworkHealth::default());
     if config.network.enabled {
         let probes = network::Probes {

@@ -179,12 +179,18 @@ pub async fn find_obstacles(me: Name, plan: SharedPlan, found: watch::Sender<Obs
 pub async fn find_addresses(
     site: pvc_network::Site,
     mut plan: SharedPlan,
+    floating: crate::primary::Record,
     changed: Arc<Notify>,
     found: watch::Sender<Option<Vec<IpAddr>>>,
 ) {
     while let Ok(Some(now)) = plan.wait_for(Option::is_some).await.map(|plan| plan.clone()) {
+        // A former floating address leaves the device before it leaves the record.
+        let held = floating.read().ok().flatten().map(|held| held.address.address);
         match pvc_network::own_addresses(&now, &site).await {
-            Ok(own) => _ = found.send_if_modified(|known| known.replace(own) != *known),
+            Ok(mut own) => {
+                own.retain(|address| Some(*address) != held);
+                found.send_if_modified(|known| known.replace(own) != *known);
+            }
             Err(error) => tracing::warn!(%error, "could not read this host's addresses"),
         }
         drop(now);

@@ -22,7 +22,7 @@ pub(in crate::services) fn command(
     let mut spec = v1::VmSpec::from(&spec_of_clone(world, original, &name).map_err(refuse)?);
     if !request.nics.is_empty() {
         spec.nics.clone_from(&request.nics);
-        numbered(world, spec.nics.iter_mut().map(|nic| &mut nic.network));
+        numbered(world, spec.nics.iter_mut().map(|nic| &mut nic.network)).map_err(refuse)?;
     }
     let subject = format!("vm/{name}");
     let root = FieldPath::new(&subject);

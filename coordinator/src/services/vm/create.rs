@@ -37,7 +37,7 @@ pub(super) async fn command(
     if request.apply_defaults {
         apply_defaults(&world, &mut wire);
     }
-    numbered(&world, wire.nics.iter_mut().map(|nic| &mut nic.network));
+    numbered(&world, wire.nics.iter_mut().map(|nic| &mut nic.network)).map_err(refuse)?;
     if let Some(copy) = request.copy.as_ref().filter(|_| !wire.raw_xml.is_empty()) {
         document::adapt_copy(shared, &at, &mut wire, copy).map_err(refuse)?;
     }

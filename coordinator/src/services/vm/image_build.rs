@@ -71,7 +71,7 @@ fn command(world: &World, mut request: v1::BuildImageRequest) -> Result<Command,
         let detail = format!("must begin with #! and have at most {} KiB", SCRIPT_BYTES_MAX >> 10);
         return Err(refuse(at.field("script").refuse("must-be-script", detail)));
     }
-    numbered(world, request.nics.iter_mut().map(|nic| &mut nic.network));
+    numbered(world, request.nics.iter_mut().map(|nic| &mut nic.network)).map_err(refuse)?;
     let disk = v1::Disk {
         volume: name.to_string(),
         image: base.to_string(),

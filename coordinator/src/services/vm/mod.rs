@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pvc_model::change::Collection;
-use pvc_model::network::HostNetwork;
+use pvc_model::network::conflict::client_network_of_nic;
 use pvc_model::node::Reachability;
 use pvc_model::{Command, Name, Node, Object, Rejection, Vm, World};
 use pvc_proto::convert::{FieldPath, explanation, optional_migration_method, snapshot_view, vm_view};
@@ -96,12 +96,16 @@ fn method(vm: &Name, number: i32) -> Result<Option<pvc_model::vm::MigrationMetho
 
 /// Replaces descriptions of networks by their numbers. Text that is neither is refused when the spec is
 /// parsed.
-pub(super) fn numbered<'a>(world: &World, networks: impl Iterator<Item = &'a mut String>) {
-    for network in networks.filter(|text| text.parse::<HostNetwork>().is_err()) {
-        if let Some(found) = network.parse().ok().and_then(|name| world.network(&name).ok()) {
-            *network = found.vni.to_string();
+pub(super) fn numbered<'a>(
+    world: &World,
+    networks: impl Iterator<Item = &'a mut String>,
+) -> Result<(), Rejection> {
+    for text in networks {
+        if let Some(vni) = client_network_of_nic(world, text)? {
+            *text = vni.to_string();
         }
     }
+    Ok(())
 }
 
 #[tonic::async_trait]

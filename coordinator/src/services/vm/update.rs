@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pvc_model::command::SpecEdit;
+use pvc_model::network::Attachment;
 use pvc_model::vm::VmSpec;
 use pvc_model::{Command, Rejection, Vm, World};
 use pvc_proto::convert::{ChangedFields, DiskChanges, FieldPath, check_new_cloud_init, spec_patch, vm_spec};
@@ -64,10 +65,19 @@ pub(in crate::services) fn command(
 ) -> Result<Command, Status> {
     refuse_placeholder(request)?;
     let mut request = request.clone();
-    let specs = request.spec.iter_mut().chain(&mut request.changed_spec);
-    let nics = specs.flat_map(|spec| &mut spec.nics).chain(&mut request.add_nics).map(|nic| &mut nic.network);
-    numbered(world, nics.chain(request.change_nics.iter_mut().map(|nic| &mut nic.network)));
     let name = vm(&request.name)?;
+    let present = world.vms.get(&name).map_or(&[][..], |vm| &vm.spec.nics);
+    // A spec repeats the VM's networks of the hosts, even if a client network has that description.
+    let is_repeated = |nic: &v1::Nic| {
+        nic.network
+            .parse()
+            .is_ok_and(|host| present.iter().any(|old| old.attachment == Attachment::Host(host)))
+    };
+    let specs = request.spec.iter_mut().chain(&mut request.changed_spec);
+    let of_specs = specs.flat_map(|spec| &mut spec.nics).filter(|nic| !is_repeated(nic));
+    let nics = of_specs.chain(&mut request.add_nics).map(|nic| &mut nic.network);
+    numbered(world, nics.chain(request.change_nics.iter_mut().map(|nic| &mut nic.network)))
+        .map_err(refuse)?;
     let subject = format!("vm/{name}");
     if let Some(spec) = &mut request.spec {
         let old = world.vms.get(&name).map(|vm| &vm.spec);

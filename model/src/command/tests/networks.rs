@@ -69,6 +69,17 @@ fn delete(called: &str) -> Command {
     network(DeleteNetwork { name: name(called), expected_revision: 0 })
 }
 
+#[test]
+fn a_nic_is_not_put_among_the_hosts_by_the_description_of_a_client_network() {
+    let mut cluster = cluster();
+    cluster.ok(create(1003, bridged("storage", Some("eth1"))));
+    let meant = |text: &str| crate::network::conflict::client_network_of_nic(&cluster.world, text);
+    assert_eq!(meant("lan"), Ok(Some(vni(1001))));
+    assert_eq!(meant("1003"), Ok(Some(vni(1003))));
+    assert_eq!(meant("upstream"), Ok(None));
+    assert_eq!(meant("storage").unwrap_err().rule, "network-ambiguous");
+}
+
 const LAN: &str = "10.1.0.0/24 via 10.1.0.1 dhcp 10.1.0.100-10.1.0.199";
 
 /// A cluster with network 1001, which is called "lan".

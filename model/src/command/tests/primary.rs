@@ -160,6 +160,29 @@ fn the_floating_address_is_whole_and_nobodys() {
     assert_eq!(floating(&c), "none");
 }
 
+#[test]
+fn the_floating_address_is_not_taken_from_the_site() {
+    let mut cluster = three();
+    let mut node = crate::Node::clone(&cluster.world.nodes[&name("hv2")]);
+    let facts = &mut node.status.facts;
+    facts.addresses.push("10.0.0.12".parse().unwrap());
+    facts.network_health.dependencies.insert("10.0.0.1".parse().unwrap(), "a router".to_owned());
+    facts.network_health.dependencies.insert("10.0.0.53".parse().unwrap(), "a name server".to_owned());
+    cluster.put(crate::Object::Node(node));
+    let set = |address: &str| {
+        let floating = FloatingPatch {
+            address: Some(Some(address.parse().unwrap())),
+            device: Some("eth0".parse().unwrap()),
+        };
+        UpdateCluster { patch: ClusterPatch { floating, ..ClusterPatch::default() }, expected_revision: 0 }
+    };
+    for taken in ["10.0.0.12/24", "10.0.0.1/24", "10.0.0.53/24"] {
+        assert_eq!(cluster.rule(set(taken)), "floating-address-free", "{taken}");
+    }
+    cluster.ok(set("10.0.0.9/24"));
+    cluster.ok(set("10.0.0.9/16"));
+}
+
 /// Simulates a node. It acts on the last state that it has seen, and does not act after its lease has
 /// expired.
 struct Actor {

@@ -29,7 +29,7 @@ pub(super) fn plan(
     };
     let Placed { name, uid, mut spec, machine_type, uploads, images, report } =
         pvc_import::plan(request, &cluster, images)?;
-    numbered(world, spec.nics.iter_mut().map(|nic| &mut nic.network));
+    numbered(world, spec.nics.iter_mut().map(|nic| &mut nic.network))?;
     let subject = format!("vm/{name}");
     let at = FieldPath::new(&subject);
     let spec = vm_spec(&at.field("spec"), &spec)?;

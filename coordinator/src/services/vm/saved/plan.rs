@@ -156,7 +156,7 @@ fn plan_of_export(
     spec.generation_id.clear();
     root.field("pool").optional_name(&request.pool)?;
     spec.disks.iter_mut().for_each(|disk| disk.pool.clone_from(&request.pool));
-    numbered(world, spec.nics.iter_mut().map(|nic| &mut nic.network));
+    numbered(world, spec.nics.iter_mut().map(|nic| &mut nic.network))?;
     let volume = |index: usize| at.item("disks", index).name(&spec.disks[index].volume);
     let with_volume = |(file, disk): (TaskFile, Option<(usize, Import)>)| {
         Ok((file, disk.map(|(index, import)| Ok::<_, Rejection>((volume(index)?, import))).transpose()?))
