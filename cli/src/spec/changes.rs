@@ -31,9 +31,10 @@ const KNOWN_BY: &[(&str, &str, &str)] = &[("disks", "disk", "volume"), ("nics", 
 /// Lists of texts, and maps: the field, and the word for one entry.
 const ENTRIES: &[(&str, &str)] = &[("tags", "tag"), ("meta", "note"), ("nodeLimit", "node limit")];
 
-/// The differences, with removals first.
-pub fn between(old: &VmSpec, new: &VmSpec) -> Result<Vec<Change>, Failure> {
+/// The differences, with removals first. `file`: what the user has written. A setting that it omits is lost, also if `new` has a default.
+pub fn between(old: &VmSpec, new: &VmSpec, file: Option<&VmSpec>) -> Result<Vec<Change>, Failure> {
     let (old, new) = (json(old)?, json(new)?);
+    let file = file.map(json).transpose()?;
     let none = Value::Null;
     let mut fields: Vec<&String> =
         old.keys().chain(new.keys().filter(|name| !old.contains_key(*name))).collect();
@@ -41,8 +42,9 @@ pub fn between(old: &VmSpec, new: &VmSpec) -> Result<Vec<Change>, Failure> {
     let mut changes = Vec::new();
     for name in fields {
         let (before, after) = (old.get(name).unwrap_or(&none), new.get(name).unwrap_or(&none));
+        let is_omitted = file.as_ref().is_some_and(|file| !file.contains_key(name));
         if before != after {
-            field(name, before, after, &mut changes);
+            field(name, before, if is_omitted && before.is_string() { &none } else { after }, &mut changes);
         }
     }
     changes.sort_by_key(|change| match change {
@@ -107,6 +109,22 @@ fn field(name: &str, before: &Value, after: &Value, changes: &mut Vec<Change>) {
             }
             let is_new = |new: &&Value| !before.iter().any(|old| key(old) == key(new));
             changes.extend(after.iter().filter(is_new).map(|new| Change::Added(called(new))));
+            let order = |list: &[Value], other: &[Value]| {
+                let kept = list.iter().map(key).filter(|kept| other.iter().any(|item| key(item) == *kept));
+                kept.map(|kept| said(&kept)).collect::<Vec<_>>().join(", ")
+            };
+            let old_order = order(before, after);
+            let new_order = order(after, before);
+            if old_order != new_order {
+                changes.push(Change::Changed(format!("order of {name}: {old_order} → {new_order}")));
+            }
+        }
+        // An empty `cloudInit` means a seed disk.
+        (Value::Object(fields), Value::Null) if fields.is_empty() => {
+            changes.push(Change::Removed(name.to_owned()))
+        }
+        (Value::Null, Value::Object(fields)) if fields.is_empty() => {
+            changes.push(Change::Added(name.to_owned()))
         }
         (Value::Object(_), _) | (_, Value::Object(_)) => {
             let none = Map::new();
@@ -160,7 +178,7 @@ fn said(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use pvc_proto::v1::{Disk, Nic};
+    use pvc_proto::v1::{CloudInit, Disk, Firmware, Nic};
 
     use super::*;
 
@@ -186,7 +204,8 @@ mod tests {
             home: String::new(),
             ..old.clone()
         };
-        let told: Vec<String> = between(&old, &new).expect("JSON").iter().map(ToString::to_string).collect();
+        let told: Vec<String> =
+            between(&old, &new, None).expect("JSON").iter().map(ToString::to_string).collect();
         assert_eq!(
             told,
             [
@@ -199,6 +218,26 @@ mod tests {
                 "+ tag prod",
             ]
         );
-        assert_eq!(between(&old, &old).expect("JSON"), []);
+        assert_eq!(between(&old, &old, None).expect("JSON"), []);
+    }
+
+    #[test]
+    fn an_empty_seed_an_omitted_setting_and_an_order_count() {
+        let disks =
+            |names: [&str; 2]| names.map(|name| Disk { volume: name.into(), ..Disk::default() }).into();
+        let old = VmSpec {
+            cloud_init: Some(CloudInit::default()),
+            firmware: Firmware::Uefi.into(),
+            disks: disks(["root", "data"]),
+            ..VmSpec::default()
+        };
+        let file = VmSpec { disks: disks(["data", "root"]), ..VmSpec::default() };
+        let new = VmSpec { firmware: Firmware::Bios.into(), ..file.clone() };
+        let changes = between(&old, &new, Some(&file)).expect("JSON");
+        let lines: Vec<String> = changes.iter().map(ToString::to_string).collect();
+        assert_eq!(
+            lines,
+            ["- cloudInit", "- firmware FIRMWARE_UEFI", "~ order of disks: root, data → data, root"]
+        );
     }
 }

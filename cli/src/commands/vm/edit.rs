@@ -173,7 +173,8 @@ pub async fn modify(cx: &mut Context<'_>, modify: Modify) -> Result<(), Failure>
     }
     let checked = send(cx, UpdateVmRequest { validate_only: true, ..request.clone() }).await?;
     let is_same = (&old.spec, old.spec_generation) == (&checked.spec, checked.spec_generation);
-    let changes = between(&old.spec.unwrap_or_default(), &checked.spec.clone().unwrap_or_default())?;
+    let new_spec = checked.spec.clone().unwrap_or_default();
+    let changes = between(&old.spec.unwrap_or_default(), &new_spec, request.spec.as_ref())?;
     if modify.dry_run || is_same {
         let sentence = match changes.is_empty() {
             true => format!("vm/{} already has these settings", modify.vm),

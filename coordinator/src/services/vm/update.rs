@@ -33,6 +33,13 @@ fn apply_defaults(world: &World, old: Option<&VmSpec>, spec: &mut v1::VmSpec) {
         disk.image_snapshot = was.image_snapshot.as_ref().map(ToString::to_string).unwrap_or_default();
     }
     create::apply_defaults(world, spec);
+    let source = spec.disks.first().and_then(|disk| disk.image.parse::<pvc_model::Name>().ok());
+    // The guest needs its seed disk for longer than its image exists.
+    if source.is_some_and(|source| !world.volumes.contains_key(&source))
+        && old.is_some_and(|old| old.cloud_init.is_some())
+    {
+        spec.cloud_init.get_or_insert_default();
+    }
 }
 
 impl SpecEdit for Edit {
