@@ -68,7 +68,18 @@ pub async fn save(
     }
     require_new()?;
     fs::rename(&part, path).map_err(refuse)?;
+    sync_name(path).map_err(refuse)?;
     Ok(download.sum)
+}
+
+/// Makes a rename durable. Some mounts of FUSE and SMB can't sync a directory.
+pub fn sync_name(path: &Path) -> io::Result<()> {
+    match pvc_atomic_file::sync_directory_of(path) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
+            Ok(())
+        }
+        synced => synced,
+    }
 }
 
 /// Reads what an interrupted command has saved: the whole file, or its part.

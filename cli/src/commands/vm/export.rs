@@ -108,7 +108,8 @@ async fn save(
         cx.call(FinishExportRequest { task: id.to_owned(), files, request_id: request_id() }).await?;
     let written =
         std::fs::write(mark, descriptor.content).and_then(|()| std::fs::File::open(mark)?.sync_all());
-    written.and_then(|()| std::fs::rename(mark, path_of(&descriptor.name))).map_err(failed)
+    written.and_then(|()| std::fs::rename(mark, path_of(&descriptor.name))).map_err(failed)?;
+    download::sync_name(mark).map_err(failed)
 }
 
 #[cfg(test)]

@@ -34,8 +34,7 @@ async fn files(shared: &Shared, world: &World, task: &Task, job: &BackupTask) ->
     let vm = world.vm_by_uid(uid).ok_or_else(|| refuse(Rejection::not_found(task.subject.to_string())))?;
     let attached = world.volumes_of(vm).filter(|volume| !volume.spec.image && !volume.goes_with(vm));
     let attached = attached.map(|volume| volume.meta.name.clone()).collect();
-    let descriptor =
-        Descriptor { attached, seed_nics: vm.seed_nics.clone(), ..Descriptor::of(vm, Vec::new()) };
+    let descriptor = Descriptor { attached, ..Descriptor::of(vm, Vec::new()) };
     let descriptor = descriptor.write().map_err(|error| status::internal(&error))?;
     let mut files = Files::from([(DESCRIPTOR.to_owned(), descriptor.into_bytes())]);
     for file in job.files.iter().filter(|file| file.volume.is_none()) {

@@ -179,6 +179,7 @@ fn new_vm(
         uid,
         spec,
         machine_type,
+        seed_nics: Vec::new(),
         files,
         images: Vec::new(),
         run: ImportRun::Once,

@@ -24,6 +24,7 @@ fn plan(run: ImportRun, volumes: &[&str]) -> ImportPlan {
         uid: Some(Uid::from_random(5)),
         spec: VmSpec { disks: volumes.iter().map(|volume| disk(volume, 0)).collect(), ..spec() },
         machine_type: String::new(),
+        seed_nics: Vec::new(),
         files: volumes.iter().map(file).collect(),
         images: Vec::new(),
         run,

@@ -2,10 +2,11 @@
 
 use crate::command::Command::*;
 use crate::command::{GuestFacts, ImportPlan, ImportRun, VmReport, VolumeReport};
+use crate::network::Attachment;
 use crate::task::TaskState::{Failed, Running, Succeeded};
 use crate::task::{TaskFile, TaskKind, TaskState};
 use crate::testing::{Cluster, disk, name, spec};
-use crate::vm::{CloudInitResult, Disk, DiskBus, Firmware, ObservedPhase, VmSpec};
+use crate::vm::{CloudInit, CloudInitResult, Disk, DiskBus, Firmware, Mac, Nic, ObservedPhase, VmSpec};
 use crate::volume::{Import, Imported, VolumePhase};
 use crate::{Command, Name, Uid};
 
@@ -87,6 +88,7 @@ fn import(crc32: &str) -> Command {
         uid: Some(Uid::from_random(5)),
         spec: VmSpec { disks: vec![disk("b-root", 0), disk("blank", MIB)], ..spec() },
         machine_type: "pc-i440fx-7.2".into(),
+        seed_nics: Vec::new(),
         files: vec![(file("b-root.raw"), Some((name("b-root"), raw))), (file("b.nvram"), None)],
         images: Vec::new(),
         run: ImportRun::Once,
@@ -122,6 +124,21 @@ fn an_import_is_the_same_machine_when_all_its_files_have_arrived() {
     let vm = c.vm("b");
     assert_eq!((vm.uid(), vm.machine_type.as_str(), &vm.task), (Uid::from_random(5), "pc-i440fx-7.2", &None));
     assert!(c.world.volumes.values().all(|volume| volume.goes_with(&vm) && volume.status.task.is_none()));
+}
+
+#[test]
+fn an_imported_guest_knows_its_nics_by_their_old_numbers() {
+    let removed = Mac([0x52, 0x54, 0, 0, 0, 1]);
+    let kept = Mac([0x52, 0x54, 0, 0, 0, 2]);
+    let ImportVm(mut plan) = import("0000abcd") else { unreachable!() };
+    plan.spec.nics = vec![Nic { mac: Some(kept), ..Nic::new(Attachment::Bridge("br0".into())) }];
+    plan.spec.cloud_init = Some(CloudInit::default());
+    plan.seed_nics = vec![removed, kept];
+    let mut cluster = Cluster::newest(&["hv1"]);
+    for _ in 0..2 {
+        cluster.ok(ImportVm(plan.clone()));
+        assert_eq!(cluster.vm("b").seed_nics, [removed, kept]);
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{define, identity, unfinished};
+use super::{define, identity, nic, unfinished};
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
 use crate::command::storage::adoption::{self, Adoption};
@@ -16,7 +16,7 @@ use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Pools;
 use crate::task::{Subject, Task, TaskFile, TaskKind, TaskState};
 use crate::vm::Disk;
-use crate::vm::{Vm, VmSpec};
+use crate::vm::{Mac, Vm, VmSpec};
 use crate::volume::{Import, Volume, VolumePhase, VolumeSpec};
 use crate::world::World;
 use crate::{Meta, feature, machine};
@@ -44,6 +44,8 @@ pub struct ImportPlan {
     pub uid: Option<Uid>,
     pub spec: VmSpec,
     pub machine_type: String,
+    /// The [`Vm::seed_nics`] of the VM with this `uid`.
+    pub seed_nics: Vec<Mac>,
     /// Each with the volume that it fills. None: it has firmware state.
     pub files: Vec<(TaskFile, Option<(Name, Import)>)>,
     pub images: Vec<Adoption>,
@@ -170,10 +172,13 @@ pub(in crate::command) fn begin(
     {
         draft.put_volume(Volume::clone(old_disk));
     }
-    draft.put_vm(Vm {
-        machine_type: known_machine(world, spec, &plan.machine_type),
-        ..Vm::clone(&draft.world.vms[name])
-    });
+    let mut vm = Vm::clone(&draft.world.vms[name]);
+    vm.machine_type = known_machine(world, spec, &plan.machine_type);
+    if plan.uid == Some(uid) && world.level() >= feature::SEED_NICS {
+        vm.seed_nics.clone_from(&plan.seed_nics);
+        vm.seed_nics = nic::seed_order(&vm, &vm.spec);
+    }
+    draft.put_vm(vm);
     let task = draft.start_task(kind(files), Subject::Vm { uid, name: name.clone() })?;
     unfinished::claim(draft, world, &task, name);
     Ok(task)

@@ -29,8 +29,16 @@ fn import(name: Name, spec: VmSpec, run: ImportRun) -> Command {
         (file, Some((disk.volume.clone(), raw_file())))
     };
     let files = spec.disks.iter().map(file).collect();
-    let plan =
-        ImportPlan { name, uid: None, spec, machine_type: String::new(), files, images: Vec::new(), run };
+    let plan = ImportPlan {
+        name,
+        uid: None,
+        spec,
+        machine_type: String::new(),
+        seed_nics: Vec::new(),
+        files,
+        images: Vec::new(),
+        run,
+    };
     Command::ImportVm(Box::new(plan))
 }
 

@@ -88,7 +88,7 @@ impl Descriptor {
             machine_type,
             files,
             attached: BTreeSet::new(),
-            seed_nics: Vec::new(),
+            seed_nics: vm.seed_nics.clone(),
             networks: BTreeMap::new(),
         }
     }

@@ -43,6 +43,7 @@ pub(super) fn plan(
         uid,
         spec,
         machine_type,
+        seed_nics: Vec::new(),
         files: Vec::new(),
         images: Vec::new(),
         run,

@@ -132,7 +132,7 @@ fn plan_of_export(
     let saved = of_export(&origin, request)?;
     let Saved {
         name: old_name,
-        descriptor: Descriptor { mut spec, mut uid, machine_type, networks, .. },
+        descriptor: Descriptor { mut spec, mut uid, machine_type, networks, seed_nics, .. },
         files,
     } = saved;
     let name = at.field("name").optional_name(&request.name)?.unwrap_or_else(|| old_name.clone());
@@ -174,6 +174,7 @@ fn plan_of_export(
         name,
         uid: uid.or(own_uid),
         machine_type,
+        seed_nics,
         files,
         images: Vec::new(),
         run: ImportRun::Once,

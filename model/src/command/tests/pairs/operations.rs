@@ -354,6 +354,7 @@ fn import() -> Command {
         uid: None,
         spec: spec_on_hv1("i"),
         machine_type: String::new(),
+        seed_nics: Vec::new(),
         files: vec![(file, Some((name("i-root"), Import { raw: true, ..Import::default() })))],
         images: Vec::new(),
         run: ImportRun::Once,
