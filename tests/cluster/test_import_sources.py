@@ -63,8 +63,8 @@ def is_refused(line: str, cause: str) -> None:
 
 
 @contextlib.contextmanager
-def device_of(file: str) -> Iterator[str]:
-    device = run(f"losetup --find --show {file}").strip()
+def device_of(file: str, options: str = "") -> Iterator[str]:
+    device = run(f"losetup --find --show {options} {file}").strip()
     try:
         yield device
     finally:
@@ -112,6 +112,13 @@ def test_disks_of_one_name_in_two_datastores(hosts: Cluster) -> None:
     is_refused("pvc vm import ds1/a.vmx --disk scsi0:1=ds1/a.vmdk", "the same file")
     Path("ds1/a.vmx.lck").mkdir()
     assert "was running" in pvc("vm import ds1 --disk scsi0:1=other --dry-run")["settings"][0]["detail"]
+
+
+def test_a_read_only_device_has_no_writer(hosts: Cluster) -> None:
+    """`qemu-nbd --read-only --connect` holds its device like this."""
+    conf("scsi0: zfs:vm-1-disk-0,size=8M")
+    with device_of("disk", "--read-only") as device, open(device, "r+b"):
+        imports(hosts, f"pvc vm import a.conf --disk scsi0={device}", "disk")
 
 
 def test_devices_and_pipes(hosts: Cluster) -> None:

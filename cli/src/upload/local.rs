@@ -61,12 +61,24 @@ pub(super) fn refuse_locked(file: &File) -> io::Result<()> {
             "it is in use: another process has locked it for writing; shut its VM down",
         ));
     }
+    // `qemu-nbd --read-only` keeps its device open for writing.
+    if is_read_only_device(file) {
+        return Ok(());
+    }
     match writer_of(file) {
         Some(pid) => Err(io::Error::other(format!(
             "it is in use: process {pid} has opened it for writing; shut its VM down"
         ))),
         None => Ok(()),
     }
+}
+
+fn is_read_only_device(file: &File) -> bool {
+    let Some(device) = file.metadata().ok().filter(|known| known.file_type().is_block_device()) else {
+        return false;
+    };
+    let flag = format!("/sys/dev/block/{}:{}/ro", libc::major(device.rdev()), libc::minor(device.rdev()));
+    fs::read_to_string(flag).is_ok_and(|flag| flag.trim() == "1")
 }
 
 /// Proxmox's QEMU takes no locks. Only root sees the processes of other users. Names are compared, because a file of another process may
