@@ -237,6 +237,10 @@ pub fn needs_host(world: &World, node: &Name) -> Option<String> {
     if hosts.needed.contains(node) {
         return Some("Ceph needs this host until all data has its copies again".to_owned());
     }
+    // A replaced host needs its layout before its OSDs can return, also while another one is dead.
+    if world.network_change().is_some() && world.nodes.get(node).is_some_and(|node| node.status.layout_due) {
+        return None;
+    }
     // Of two nodes that are emptied at the same time, the first one to finish may go.
     let is_emptied = |other: &Node| {
         world

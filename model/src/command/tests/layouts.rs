@@ -213,6 +213,21 @@ fn a_trial_waits_for_replicas_that_were_lost_during_its_turn() {
 }
 
 #[test]
+fn a_replaced_host_gets_its_layout_while_another_host_with_osds_is_away() {
+    let mut site = Site::new();
+    site.c.ok(SetCeph(Box::new(super::ceph::own("hv1"))));
+    site.c.ok(NoteOsdHosts(OsdHosts { all: NODES.map(name).into(), needed: [].into() }));
+    let mut replaced = crate::Node::clone(&site.c.world.nodes[&name("hv2")]);
+    replaced.status.layout_due = true;
+    let mut away = crate::Node::clone(&site.c.world.nodes[&name("hv3")]);
+    away.spec.maintenance = true;
+    site.c.put(crate::Object::Node(replaced));
+    site.c.put(crate::Object::Node(away));
+    let task = site.run(NetworkChange(ApplyLayout { layout: layout(), nodes: [name("hv2")].into() }));
+    assert_eq!(task.state, TaskState::Succeeded, "{}", task.message);
+}
+
+#[test]
 fn a_host_gets_no_layout_under_a_guest_that_the_cluster_does_not_know() {
     let mut site = Site::new();
     let report = |site: &mut Site, guests: &[&str]| {
