@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::hardware_version::has_qemu_7;
-use crate::node::{Node, NodeFacts, Reachability};
+use crate::node::{Node, NodeFacts};
 use crate::vm::{Machine, Vm, VmSpec};
 use crate::world::World;
 
@@ -162,7 +162,7 @@ fn of_allowed_nodes(world: &World, spec: &VmSpec) -> Option<Baseline> {
         let facts = &node.status.facts;
         // A broken host that has not reported its processor must not take the common model from the others.
         let is_unknown = facts.cpu.is_empty() && !facts.problem.is_empty();
-        allowed && !is_unknown && node.status.reachability != Reachability::NeverSeen
+        allowed && !is_unknown && node.limits_guest_hardware()
     };
     let nodes = world.nodes.values().map(|node| &**node).filter(may_run);
     let hosts: Vec<&NodeFacts> = nodes.map(|node| &node.status.facts).collect();

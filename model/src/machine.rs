@@ -6,7 +6,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::document;
-use crate::node::{Node, Reachability};
 use crate::vm::{Machine, VmSpec};
 use crate::world::World;
 
@@ -61,9 +60,8 @@ pub fn newest(world: &World, family: Machine) -> Option<String> {
 
 /// The newest types come first.
 fn of_all_nodes(world: &World) -> Vec<String> {
-    let seen = |node: &&Node| node.status.reachability != Reachability::NeverSeen;
-    let mut lists =
-        world.nodes.values().map(|node| &**node).filter(seen).map(|node| &node.status.facts.machines);
+    let hosts = world.nodes.values().filter(|node| node.limits_guest_hardware());
+    let mut lists = hosts.map(|node| &node.status.facts.machines);
     let mut common: Vec<String> = lists.next().into_iter().flatten().cloned().collect();
     lists.for_each(|list| common.retain(|machine| list.contains(machine)));
     common.sort_by_cached_key(|it| Reverse(version(Machine::Pc, it).or_else(|| version(Machine::Q35, it))));
@@ -89,6 +87,7 @@ fn version(family: Machine, machine: &str) -> Option<Vec<u32>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::Node;
     use crate::testing::{Cluster, name, spec};
 
     fn cluster(lists: &[&[&str]]) -> Cluster {
@@ -116,6 +115,15 @@ mod tests {
         );
         assert_eq!(newest(&[trixie, bookworm], Machine::Q35).as_deref(), Some("pc-q35-7.2"));
         assert_eq!(newest(&[trixie, &[]], Machine::Pc), None, "an older pvcd tells none");
+    }
+
+    #[test]
+    fn a_coordinator_of_another_architecture_does_not_count() {
+        let mut cluster = cluster(&[&["pc-i440fx-7.2"], &[]]);
+        let mut witness = Node::clone(&cluster.world.nodes[&name("hv2")]);
+        witness.spec.schedulable = false;
+        cluster.world.put(crate::Object::Node(witness));
+        assert_eq!(newest(&cluster.world, Machine::Pc).as_deref(), Some("pc-i440fx-7.2"));
     }
 
     #[test]

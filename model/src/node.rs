@@ -179,6 +179,12 @@ pub struct Node {
 }
 
 impl Node {
+    /// Whether guests must fit this host. A coordinator of another architecture has no machine types, and takes no VMs.
+    pub(crate) fn limits_guest_hardware(&self) -> bool {
+        self.status.reachability != Reachability::NeverSeen
+            && (self.spec.schedulable || !self.status.facts.machines.is_empty())
+    }
+
     pub fn is_reachable(&self) -> bool {
         self.status.reachability == Reachability::Reachable
     }
