@@ -14,6 +14,10 @@ DETAILS = "grpc-status-details-bin"
 class Error(Exception):
     """The base class of all exceptions of this package."""
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """For multiprocessing. The default would call the subclass's `__init__` with the message alone."""
+        return Exception.__new__, (type(self), *self.args), self.__dict__
+
 
 class ConfigError(Error):
     """The connection can't be used. Nothing was sent."""

@@ -1,5 +1,7 @@
 """What the caller of a refused call is told."""
 
+import pickle
+
 import pvc
 from pvc import v1
 from tests.cases import WithCluster
@@ -16,6 +18,14 @@ class Errors(WithCluster):
         self.assertEqual(error.help, "see `pvc vm info web1`")
         self.assertEqual(str(error), "vm/web1: the name is taken [name-taken]; see `pvc vm info web1`")
         self.assertIsInstance(error, pvc.Error)
+
+    def test_errors_cross_processes(self):
+        client = self.client()
+        with self.assertRaises(pvc.NotFound) as raised:
+            client.get_vm("web1")
+        for error in (raised.exception, pvc.TaskFailed(v1.Task(subject="vm/web1"), "failed")):
+            copy = pickle.loads(pickle.dumps(error))
+            self.assertEqual((type(copy), str(copy), vars(copy)), (type(error), str(error), vars(error)))
 
     def test_what_is_no_field_is_refused_here(self):
         with self.assertRaises(TypeError):
