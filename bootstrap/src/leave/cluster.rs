@@ -32,7 +32,8 @@ const MONITOR_TIMEOUT: Duration = Duration::from_secs(120);
 /// The cluster may not exist any more.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const WITHOUT: &str = "if that cluster does not exist any more: pvc-bootstrap leave --without-cluster";
+const WITHOUT: &str =
+    "if that cluster is gone, or has removed this host: pvc-bootstrap leave --without-cluster";
 
 /// A node that the cluster can spare.
 pub struct Member {

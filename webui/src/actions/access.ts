@@ -13,6 +13,9 @@ export const SIGNING_REQUEST =
 
 const role = enumeration('ROLE', 'viewer operator admin')('role', 'Role', '--role', { ...required, initial: 'viewer' });
 const description = text('description', 'Description', '--description', { cleared: '' });
+const revokesApiVms = {
+  hint: 'If they have deployed the API VMs, this ends the web interface. Run pvc api deploy yourself first.',
+};
 const password = secret('password', 'New password', NO_FLAG, { hint: 'At least 10 characters.' });
 const repeated = secret('_repeated', 'Repeat the new password', NO_FLAG);
 const lifetime = time('lifetimeSeconds', 'Valid for', '--expires');
@@ -72,7 +75,14 @@ export function userActions(user: User) {
     }),
     remove: action('Remove', 'DeleteUser', { name }, pvc`user remove ${name}`, {
       confirm: `${name} is signed out and can no longer sign in.`,
-      fields: [check('made', 'Also revoke the tokens and certificates that this user has created', '--revoke-issued')],
+      fields: [
+        check(
+          'made',
+          'Also revoke the tokens and certificates that this user has created',
+          '--revoke-issued',
+          revokesApiVms,
+        ),
+      ],
     }),
   };
 }
@@ -95,7 +105,9 @@ export const certificateActions = ({ identity, serial }: Certificate) => ({
     {
       confirm: `All certificates of ${identity} are rejected from now on.`,
       typed: identity,
-      fields: [check('made', 'Also revoke the tokens and certificates that it has created', '--revoke-issued')],
+      fields: [
+        check('made', 'Also revoke the tokens and certificates that it has created', '--revoke-issued', revokesApiVms),
+      ],
     },
   ),
 });

@@ -42,17 +42,18 @@ pub(in crate::command) fn request(
         return Err(Rejection::precondition("another-pool", subject, detail));
     }
     check_pool(world, &subject, pool)?;
-    let running = disk_move::running_user(world, old);
-    match running {
-        Some(vm) => disk_move::check(world, vm, old, pool)?,
-        None => require_users_off(world, old)?,
-    }
+    // First, because a shutdown would not help.
     if let Some(snapshot) =
         old.status.snapshots.iter().find(|one| task_of_snapshot(world, &one.name).is_none())
     {
         let detail = format!("it has snapshots, such as {}, which can't move", snapshot.name);
         return Err(Rejection::precondition("no-snapshots", subject, detail)
             .help(format!("pvc storage volume snapshot list {name}")));
+    }
+    let running = disk_move::running_user(world, old);
+    match running {
+        Some(vm) => disk_move::check(world, vm, old, pool)?,
+        None => require_users_off(world, old)?,
     }
     let mut users = world.users_of_volume(name).filter_map(|user| world.vms.get(user));
     if let Some(user) = users.find(|user| !user.spec.raw_xml.is_empty()) {
