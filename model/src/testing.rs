@@ -233,6 +233,7 @@ impl Cluster {
             since: Timestamp(0),
             removed_disks: Default::default(),
             applied_devices: if on { vm.spec.devices_checksum() } else { 0 },
+            defers_devices: false,
             paused: false,
             forced_off: false,
             start_refused: false,

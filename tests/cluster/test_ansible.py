@@ -329,6 +329,18 @@ def test_ansible_warns_of_a_guest_that_did_not_shut_down(start_site):
 
 
 @pytest.mark.long
+def test_ansible_restarts_a_guest_that_keeps_its_vcpus(start_site):
+    ansible = start_site().ansible
+    large = {"name": "db", "state": "started", "spec": SMALL | {"vcpus": 3, "max_vcpus": 4, "shutdown_grace_seconds": 1}}
+    fewer = large | {"spec": {"vcpus": 2}, "timeout": 60}
+    fewest = fewer | {"spec": {"vcpus": 1}, "allow_restart": True}
+    results = ansible.vm(large, fewer, fewest, fewest)
+    assert outcomes(results) == ["changed", "changed", "changed", "ok"]
+    assert "set allow_restart" in results[1]["warnings"][0]
+    assert [result["vm"]["boot_generation"] for result in results] == [1, 1, 2, 2]
+
+
+@pytest.mark.long
 def test_ansible_continues_after_a_timeout(start_site):
     ansible = start_site().ansible
     # Without an operating system, a shutdown takes the whole grace period.

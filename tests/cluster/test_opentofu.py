@@ -463,6 +463,19 @@ def test_the_apply_after_an_interrupted_shutdown_waits_for_it(start_cluster):
     tofu.apply()
 
 
+@pytest.mark.long
+def test_a_guest_that_keeps_its_vcpus_is_restarted_if_that_is_allowed(start_cluster):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + ONE_VM.replace("vcpus  = 1", "vcpus = 3\n max_vcpus = 4\n wait_seconds = 60"))
+    tofu.apply()
+    tofu.edit("vcpus = 3", "vcpus = 2")
+    tofu.apply()
+    assert boots("a") == "1" and pvc("vm info a")["status"]["restartPending"]
+    tofu.edit("vcpus = 2", "vcpus = 1\n allow_restart = true")
+    tofu.apply()
+    assert boots("a") == "2" and not pvc("vm info a")["status"].get("restartPending")
+
+
 @pytest.mark.parametrize(("old", "new"), [("vcpus  = 1", "vcpus = 2"), ('"scsi"', '"virtio"')], ids=["restart", "shutdown"])
 @pytest.mark.long
 def test_the_apply_after_an_interrupted_restart_boots_the_guest_once(start_cluster, old, new):

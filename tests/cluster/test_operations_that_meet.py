@@ -217,8 +217,11 @@ def test_a_guest_that_keeps_its_vcpus_asks_for_a_restart(start_cluster):
     pvc("vm create db --vcpus 2 --max-vcpus 4 --memory 32M --start")
     pvc("vm modify db --vcpus 1")
     wait_for("the reason", lambda: "until a restart" in pvc("vm info db", text=True), within=30)
+    status = pvc("vm info db")["status"]
+    assert status["restartPending"] and not status.get("hotPlugPending")
     pvc("vm restart db --grace 1s")
     assert hosts.local("exec hv1 virsh vcpucount db --active --live").strip() == "1"
+    assert not pvc("vm info db")["status"].get("restartPending")
 
 
 def test_a_paused_guest_migrates_paused(start_cluster):

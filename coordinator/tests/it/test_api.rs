@@ -157,6 +157,7 @@ pub fn report_of(vm: &Vm, phase: ObservedPhase, reason: &str) -> VmReport {
         since: Timestamp(0),
         removed_disks: Default::default(),
         applied_devices: if phase == ObservedPhase::Running { vm.spec.devices_checksum() } else { 0 },
+        defers_devices: false,
         paused: false,
         forced_off: false,
         start_refused: false,

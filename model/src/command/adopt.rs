@@ -316,6 +316,7 @@ pub(super) fn settle(world: &World, context: &mut Context) -> Changes {
             since: now,
             removed_disks: BTreeSet::new(),
             applied_devices: 0,
+            defers_devices: false,
             paused: false,
             forced_off: false,
             start_refused: false,

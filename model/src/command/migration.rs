@@ -175,6 +175,7 @@ fn end_at_target(draft: &mut Draft<'_>, vm: &Vm, cost: &str) {
         spec_generation: before.as_ref().map_or(vm.spec_generation, |o| o.spec_generation),
         restarts: 0,
         applied_devices: before.as_ref().map_or(0, |seen| seen.applied_devices),
+        defers_devices: before.as_ref().is_some_and(|seen| seen.defers_devices),
         paused: false,
         forced_off: false,
         since: before

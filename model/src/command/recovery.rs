@@ -144,6 +144,7 @@ fn mark_orphaned(draft: &mut Draft<'_>, vm: &Vm) {
         since: now,
         removed_disks: BTreeSet::new(),
         applied_devices: 0,
+        defers_devices: false,
         paused: false,
         forced_off: false,
         start_refused: false,

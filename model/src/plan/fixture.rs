@@ -241,6 +241,7 @@ pub fn placed(
         since: Timestamp(1_000),
         removed_disks: Default::default(),
         applied_devices: 0,
+        defers_devices: false,
         paused: false,
         forced_off: false,
         start_refused: false,

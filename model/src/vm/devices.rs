@@ -68,6 +68,12 @@ impl Vm {
             })
     }
 
+    /// Whether its node has found that the running guest can't take all of the spec's devices.
+    pub fn has_deferred_devices(&self) -> bool {
+        self.current_observation()
+            .is_some_and(|seen| seen.defers_devices && seen.applied_devices == self.spec.devices_checksum())
+    }
+
     /// Whether QEMU must not copy disks for the task yet: one may be new, and the node attaches none during the copy.
     pub(crate) fn delays_copy(&self, world: &World, task: &Task, now: Timestamp) -> bool {
         self.is_hot_plug_pending(world) && !task.started.is_older_than(HOT_PLUG_SECONDS_MAX, now)

@@ -74,6 +74,8 @@ pub struct Observed {
     pub removed_disks: BTreeSet<Uid>,
     /// The `VmSpec::devices_checksum` that the running guest last matched. 0: none yet, or a change has failed.
     pub applied_devices: u64,
+    /// The guest gets some of `applied_devices` only at its next start. `reason` says which.
+    pub defers_devices: bool,
     /// The guest is on, but its CPUs stand still. `reason` says why.
     pub paused: bool,
     /// The shutdown or restart of `seen_intent` has used up its grace period, so the node has powered the guest off.

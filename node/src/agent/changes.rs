@@ -165,8 +165,11 @@ pub(super) async fn put_right(hypervisor: Arc<dyn Hypervisor>, pools: &Pools, wi
     let mut outcome = Outcome { removed, ..Outcome::default() };
     problems.extend(give_disks(&*hypervisor, pools, wish, &mut outcome).await.err());
     if let Some((vcpus, memory_mib)) = wish.wanted.size {
-        let resized = hypervisor.resize(wish.uid, vcpus, memory_mib).await;
-        problems.extend(resized.err().map(|error| error.to_string()));
+        match hypervisor.resize(wish.uid, vcpus, memory_mib).await {
+            Ok(()) => {}
+            Err(kept @ HypervisorError::KeepsVcpus) => outcome.deferred.push(kept.to_string()),
+            Err(error) => problems.push(error.to_string()),
+        }
     }
     Outcome { problem: problems.join("; "), ..outcome }
 }

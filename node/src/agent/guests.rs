@@ -200,7 +200,7 @@ impl Agent {
         if self.view.level >= feature::APPLIED_DEVICES
             && let Some(seen) = verdict.observed.as_mut().filter(|seen| seen.phase == ObservedPhase::Running)
         {
-            seen.applied_devices = applied_devices(vm, input.wanted.as_ref(), memory);
+            report_devices(seen, vm, input.wanted.as_ref(), memory);
         }
         verdict
     }
@@ -269,13 +269,14 @@ impl Agent {
 }
 
 /// While nothing is known, the last report holds. So a restart of the daemon reports nothing new.
-fn applied_devices(vm: &Vm, wanted: Option<&changes::Wanted>, memory: &VmMemory) -> u64 {
+fn report_devices(seen: &mut Observed, vm: &Vm, wanted: Option<&changes::Wanted>, memory: &VmMemory) {
+    let has_failed = !memory.nics.problem(vm).is_empty() || !memory.changes.problem().is_empty();
     if memory.nics.is_applied(vm) && wanted.is_some_and(|wanted| memory.changes.is_applied(wanted)) {
-        vm.spec.devices_checksum()
-    } else if memory.nics.problem(vm).is_empty() && memory.changes.problem().is_empty() {
-        vm.current_observation().map_or(0, |seen| seen.applied_devices)
-    } else {
-        0
+        seen.applied_devices = vm.spec.devices_checksum();
+        seen.defers_devices = !memory.changes.deferred().is_empty();
+    } else if let Some(last) = vm.current_observation().filter(|_| !has_failed) {
+        seen.applied_devices = last.applied_devices;
+        seen.defers_devices = last.defers_devices;
     }
 }
 

@@ -175,7 +175,9 @@ fn failed(error: &HypervisorError) -> Status {
         }
         HypervisorError::Render { .. } => (Code::FailedPrecondition, "vm-describable"),
         HypervisorError::Unfit { .. } => (Code::FailedPrecondition, "hypervisor-takes-it"),
-        HypervisorError::Refused { .. } => (Code::FailedPrecondition, "hypervisor-willing"),
+        HypervisorError::Refused { .. } | HypervisorError::KeepsVcpus => {
+            (Code::FailedPrecondition, "hypervisor-willing")
+        }
         HypervisorError::Unreachable { .. } | HypervisorError::Deadline { .. } => {
             (Code::Unavailable, "hypervisor-answers")
         }

@@ -354,6 +354,8 @@ pub enum HypervisorError {
     /// It would be refused every time. Only a changed guest or another host helps.
     #[error("this host can't run such a guest: {detail}")]
     Unfit { detail: String },
+    #[error("it keeps the vCPUs that it has started with until a restart")]
+    KeepsVcpus,
     /// The hypervisor refused the request. The detail is its own message.
     #[error("the hypervisor refused to {request}: {detail}")]
     Refused { request: &'static str, detail: String },

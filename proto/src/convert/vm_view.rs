@@ -55,7 +55,7 @@ fn view_without_spec(world: &World, vm: &Vm) -> v1::Vm {
     if vm.spec.cloud_init.is_some() && world.level() >= pvc_model::feature::VM_IDENTITY {
         status.cloud_init.get_or_insert_default().needs_restart = vm.has_outdated_seed();
     }
-    status.restart_pending = vm.is_restart_pending();
+    status.restart_pending = vm.is_restart_pending() || vm.has_deferred_devices();
     status.hot_plug_pending = vm.is_hot_plug_pending(world);
     let pending = |(name, running, next): (&str, String, String)| v1::PendingSetting {
         name: name.to_owned(),

@@ -201,6 +201,7 @@ prop_compose! {
             node, epoch, phase, reason, seen_intent, boot_generation, spec_generation, restarts, since, removed_disks,
             start_refused: restarts % 2 == 1,
             applied_devices: epoch ^ seen_intent,
+            defers_devices: epoch > seen_intent,
             paused: epoch > seen_intent,
             forced_off: epoch > boot_generation,
         }

@@ -93,6 +93,7 @@ fn vm() {
         since: Timestamp(1_795_000_002_000),
         removed_disks: BTreeSet::new(),
         applied_devices: 0,
+        defers_devices: false,
         paused: false,
         forced_off: false,
         start_refused: false,

@@ -75,6 +75,7 @@ fn world() -> World {
         since: Timestamp(5000),
         removed_disks: Default::default(),
         applied_devices: 0,
+        defers_devices: false,
         paused: false,
         forced_off: false,
         start_refused: false,

@@ -5,13 +5,13 @@
 use std::iter::once;
 
 use pvc_proto::call::Reflected as _;
-use pvc_proto::v1::{CreateVmRequest, Disk, ListNetworksRequest, Nic, Power, RestartVmRequest, Vm, VmSpec};
+use pvc_proto::v1::{CreateVmRequest, Disk, ListNetworksRequest, Nic, Power, Vm, VmSpec};
 use serde_json::{Value, json};
 
 use super::vm_apply::{
-    await_guest, await_shutdown, change_settings, complete_settings, restart_warning, set_power,
+    await_guest, await_shutdown, change_settings, complete_settings, restart_or_warn, set_power,
 };
-use super::vm_lookup::{MUST_BE_OFF, find, is_on, name, present, should_run, shown_vm};
+use super::vm_lookup::{MUST_BE_OFF, find, is_on, present, should_run, shown_vm};
 use super::vm_plan::{
     plan_creation, plan_replacement, plan_tainted, preview, smallest, warn_of_used_generation,
 };
@@ -230,14 +230,10 @@ impl Resource for Vms {
             set_power(api, &vm, is_to_run).await?;
         }
         changed?;
-        if let Some(warning) = restart_warning(&before, &vm, change).filter(|_| is_to_run) {
-            match may_restart {
-                true => {
-                    api.run(RestartVmRequest { name: name(&vm), grace_seconds: 0, request_id: request_id() })
-                        .await?
-                }
-                false => change.diagnostics.push(warning),
-            }
+        if is_to_run && !restart_or_warn(api, &before, &vm, change).await? {
+            // Only the hot-plug shows whether the guest takes its devices.
+            await_guest(api, change, is_to_run).await?;
+            restart_or_warn(api, &before, &present(api, &change.prior).await?, change).await?;
         }
         await_guest(api, change, is_to_run).await
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use pvc_model::written::listed;
 use pvc_proto::v1::{
-    GetVolumeRequest, Power, RenameVmRequest, ShutdownVmRequest, StartVmRequest, UpdateVmRequest, Vm,
-    VmPhase, VmSpec, VolumePhase,
+    GetVolumeRequest, Power, RenameVmRequest, RestartVmRequest, ShutdownVmRequest, StartVmRequest,
+    UpdateVmRequest, Vm, VmPhase, VmSpec, VolumePhase,
 };
 use tokio::time::{Instant, sleep};
 
@@ -47,7 +47,9 @@ pub(super) fn restart_warning(before: &Vm, after: &Vm, change: &Change) -> Optio
     let status = after.status.as_ref().filter(|status| status.restart_pending)?;
     let is_due = change.planned["allow_restart"] == true
         && (change.changes("allow_restart") || change.changes(UNFINISHED));
-    if after.spec_generation == before.spec_generation && !is_due || !should_run(&change.planned) {
+    let defers = status.observed.as_ref().is_some_and(|seen| seen.defers_devices);
+    let is_caused = after.spec_generation != before.spec_generation || defers && changes_devices(change);
+    if !is_caused && !is_due || !should_run(&change.planned) {
         return None;
     }
     let settings = match status.pending_settings.as_slice() {
@@ -61,6 +63,26 @@ pub(super) fn restart_warning(before: &Vm, after: &Vm, change: &Change) -> Optio
             format!("pvc vm restart {}; or set allow_restart", name(after)),
         ),
     })
+}
+
+fn changes_devices(change: &Change) -> bool {
+    HOT_PLUGGED.iter().any(|attribute| change.changes(attribute))
+}
+
+/// False: the change needs no restart.
+pub(super) async fn restart_or_warn(
+    api: &Api,
+    before: &Vm,
+    after: &Vm,
+    change: &mut Change,
+) -> Result<bool, Failure> {
+    let Some(warning) = restart_warning(before, after, change) else { return Ok(false) };
+    if change.planned["allow_restart"] == true {
+        api.run(RestartVmRequest { name: name(after), grace_seconds: 0, request_id: request_id() }).await?;
+    } else {
+        change.diagnostics.push(warning);
+    }
+    Ok(true)
 }
 
 /// Each step does nothing if it is done, so all can be repeated when the VM is off.
@@ -171,8 +193,7 @@ fn missing_power(vm: &Vm) -> Option<String> {
 /// Waits for `running` and `wait_for`, and until the guest has the changed devices and has released the disks that it has lost.
 pub(super) async fn await_guest(api: &Api, change: &Change, is_to_run: bool) -> Result<(), Failure> {
     let planned = &change.planned;
-    let changes_devices = HOT_PLUGGED.iter().any(|attribute| change.changes(attribute));
-    let plugs = change.is_update() && (changes_devices || change.changes(UNFINISHED));
+    let plugs = change.is_update() && (changes_devices(change) || change.changes(UNFINISHED));
     let switches = change.is_update() && (change.changes("running") || change.changes(UNFINISHED));
     let wanted = if is_to_run && should_run(planned) { text(&planned["wait_for"]) } else { "" };
     let seconds = wait_seconds(change);

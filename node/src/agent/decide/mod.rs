@@ -489,6 +489,7 @@ fn observation(
         since: Timestamp(0),
         removed_disks: memory.changes.removed(vm),
         applied_devices: 0,
+        defers_devices: false,
         paused: false,
         // An older leader would drop it, and get the same report for ever.
         forced_off: memory.forced_off_intent == Some(vm.intent) && input.level >= feature::FORCED_OFF,

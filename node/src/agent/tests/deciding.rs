@@ -41,6 +41,7 @@ fn on_its_way() -> (Vm, Name) {
         since: Timestamp(0),
         removed_disks: Default::default(),
         applied_devices: 0,
+        defers_devices: false,
         paused: false,
         forced_off: false,
         start_refused: false,

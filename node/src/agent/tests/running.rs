@@ -178,8 +178,11 @@ async fn a_cd_that_waits_for_the_next_start_is_no_pending_hot_plug() {
     lab.pass(20.0).await;
     assert!(lab.reason("a").contains("gets tools at its next start"), "{}", lab.reason("a"));
     assert!(!lab.vm("a").is_hot_plug_pending(&lab.leader.world()));
+    assert!(lab.vm("a").has_deferred_devices());
     change(&lab, |spec| spec.disks.truncate(2));
+    assert!(!lab.vm("a").has_deferred_devices());
     lab.pass(5.0).await;
+    assert!(!lab.vm("a").has_deferred_devices());
     assert_eq!(lab.reason("a"), "");
 }
 

@@ -14,9 +14,9 @@ const LIVE: u32 = sys::VIR_DOMAIN_AFFECT_LIVE;
 pub(super) fn set(domain: &Domain, vcpus: u32, memory_mib: u64) -> Result<(), CallError> {
     let memory_kib = (memory_mib * 1024).min(domain.get_max_memory()?);
     let memory = domain.set_memory_flags(memory_kib, LIVE);
-    set_vcpus(domain, vcpus)?;
+    let processors = set_vcpus(domain, vcpus);
     memory?;
-    Ok(())
+    processors
 }
 
 fn set_vcpus(domain: &Domain, vcpus: u32) -> Result<(), CallError> {
@@ -24,8 +24,7 @@ fn set_vcpus(domain: &Domain, vcpus: u32) -> Result<(), CallError> {
     if vcpus != domain.get_vcpus_flags(LIVE)? {
         domain.set_vcpus_flags(vcpus, LIVE).map_err(|error| match error.code() {
             ErrorNumber::ConfigUnsupported if error.message().contains("hotpluggable") => {
-                let detail = "it keeps the vCPUs that it has started with until a restart".to_owned();
-                CallError::Said(HypervisorError::Refused { request: "resize the guest", detail })
+                CallError::Said(HypervisorError::KeepsVcpus)
             }
             _ => error.into(),
         })?;

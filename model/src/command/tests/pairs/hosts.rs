@@ -113,6 +113,7 @@ fn guest(world: &World, vm: &Vm) -> Option<Command> {
         since: seen.map_or(crate::Timestamp(0), |seen| seen.since),
         removed_disks: vm.leaving_disks.iter().map(|disk| disk.removal).collect(),
         applied_devices: if phase == ObservedPhase::Running { vm.spec.devices_checksum() } else { 0 },
+        defers_devices: false,
         paused: false,
         forced_off: false,
     };

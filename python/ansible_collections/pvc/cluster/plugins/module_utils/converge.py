@@ -73,10 +73,13 @@ class Convergence:
             self._update()
         if not self._check_mode and "disks" in self._spec:
             self._wait.disks(self._vm)
-        if state != "stopped":
-            self._restart_if_allowed()
+        is_settled = state == "stopped" or self._restart_or_warn()
         if not self._check_mode and not HOT_PLUGGED.isdisjoint(self._spec):
             self._wait.devices()
+            if not is_settled:
+                # Only the hot-plug shows whether the guest takes its devices.
+                self._refresh()
+                self._restart_or_warn()
         if state == "started":
             self._switch_on()
         if not self._check_mode:
@@ -154,19 +157,21 @@ class Convergence:
         if not self._check_mode:
             self._wait.running(self._wanted.wait_for)
 
-    def _restart_if_allowed(self) -> None:
+    def _restart_or_warn(self) -> bool:
+        """False: the VM needs no restart."""
         if self._wanted.allow_restart and not self._check_mode and view.power(self._vm) == "on":
             # A restart that is under way makes another one needless.
             self._outcome.after = self._wait.shutdown()
         if not self._vm["status"]["restart_pending"] or view.power(self._vm) != "on":
-            return
+            return False
         if self._wanted.allow_restart:
             self._power("restart", "POWER_ON")
             self._outcome.restarted = True
-            return
+            return True
         changes = view.pending_changes(self._vm)
         pending = f"vm/{self._name} gets changes only at its next start" + (f" ({changes})" if changes else "")
         self._outcome.warnings.append(f"{pending}; set allow_restart, or run `pvc vm restart {self._name}`")
+        return True
 
     def _power(self, verb: str, desired: str) -> None:
         task = None if self._check_mode else self._wait.when_free(lambda: self._api.power(self._name, verb))
