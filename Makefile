@@ -52,7 +52,7 @@ programs:
 # Programs and tests. This runs Clippy too: see scripts/rustc-with-clippy.sh.
 build: deps
 	$(AS_USER) $(CARGO) clippy --version
-	$(AS_USER) scripts/no-warnings.sh $(CARGO) build --color never --locked --workspace --all-targets
+	$(AS_USER) $(CARGO) build --config 'build.warnings="deny"' --locked --workspace --all-targets
 
 # xtask writes the man pages. It is in this command so that it shares the libraries.
 release:
@@ -82,8 +82,9 @@ dist-docs: deps
 
 # The packages run on the Debian release that they are built on, and on newer ones.
 DEBS := $(TARGET)/packages
-deb: release
+deb:
 	scripts/install-deps.sh test web
+	$(MAKE) release
 	$(AS_USER) scripts/build-webui.sh $(RELEASE_DIR)
 	$(AS_USER) mkdir -p $(DEBS)
 	rm -f $(DEBS)/*.deb
@@ -124,7 +125,7 @@ deps:
 
 # Debian 12 has no packages of these. sushy-tools is an independent Redfish server, SeaweedFS an S3 server.
 NEXTEST_VERSION := 0.9.143
-RUFF_VERSION := 0.17.5
+RUFF_VERSION := 0.17.8
 RUFF := $(TARGET)/ruff-$(RUFF_VERSION)/bin/ruff
 SUSHY := $(TARGET)/sushy-tools/bin/sushy-emulator
 export PVC_WEED := $(abspath $(TARGET))/seaweedfs/bin/weed

@@ -10,7 +10,7 @@ if [ "$(id -u)" -eq 0 ] && [ "${SUDO_UID:-0}" -ne 0 ] && [ "$(stat -c %u .)" = "
 fi
 command -v "$1" >/dev/null || {
   echo "as-user: there is no $1 for user $(id -un)" >&2
-  [ "$1" != cargo ] || echo "as-user: install a Rust toolchain, by rustup or from Debian if that is new enough" >&2
+  [ "$1" != cargo ] || echo "as-user: install Rust 1.100 or newer, with rustup" >&2
   exit 1
 }
 exec "$@"

@@ -33,6 +33,15 @@ compgen -G '/boot/vmlinuz*' >/dev/null || files+=(linux-image-cloud-amd64)
 # programs themselves.
 silent=(frr pdns-server prometheus nginx-light)
 
+# Debian 12 and 13 have only older ones.
+need_node() {
+  local version
+  version=$(node --version 2>/dev/null || echo none)
+  [[ $version =~ ^v([0-9]+) && ${BASH_REMATCH[1]} -ge 26 ]] && return
+  echo "install-deps: the web interface needs Node.js 26 or newer on the PATH, from nodejs.org; found: $version" >&2
+  exit 1
+}
+
 packages=()
 for set in "${@:-build run test}"; do
   for name in $set; do
@@ -43,8 +52,7 @@ for set in "${@:-build run test}"; do
       ceph) packages+=("${ceph[@]}") ;;
       web)
         packages+=("${manual[@]}")
-        # Node.js from other sources brings its own npm, and Debian's would conflict with it.
-        command -v npm >/dev/null || packages+=(nodejs npm)
+        need_node
         ;;
       manual) packages+=("${manual[@]}") ;;
       bench) packages+=("${bench[@]}") ;;

@@ -14,6 +14,8 @@ mkdir -p "$source/packages"
 git -C "$(dirname "$0")/.." archive "$commit" | tar -x -C "$source"
 cd "$source"
 export CARGO_TARGET_DIR=$source/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
+# Without the Clippy of this checkout: nobody can change a release for a newer lint.
+export CARGO_BUILD_RUSTC_WORKSPACE_WRAPPER=
 cargo build --locked -p pvc-node -p pvc-backup -p pvc-network -p pvc-cli -p pvc-bootstrap -p pvc-gateway -p pvc-local \
     -p xtask --features xtask/dist
 scripts/build-webui.sh target/debug

@@ -4,6 +4,6 @@
 # other profiles get rustc, and so does a toolchain without Clippy.
 # Not sh: dash drops variables like CARGO_BIN_EXE_pvc-local.
 case "$*" in
-  */debug/deps*) clippy-driver --version >/dev/null 2>&1 && exec clippy-driver "$@" ;;
+  */debug/build/*) clippy-driver --version >/dev/null 2>&1 && exec clippy-driver "$@" ;;
 esac
 exec "$@"

@@ -207,7 +207,7 @@ fn parse_header(mut header: &[u8]) -> Option<Vec<Blob>> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -71,7 +71,8 @@ pub fn expired(
     let unused = past.iter().filter(|entry| !approval.in_use.contains(&entry.backup.id));
     let mut expired: HashSet<Id> = unused.map(|entry| entry.id).collect();
     for entries in [past, intact] {
-        let times = Vec::from_iter(entries.iter().map(|entry| entry.snapshot.time.to_zoned(zone.clone())));
+        let times =
+            Vec::from_iter(entries.iter().map(|entry| entry.snapshot.time.to_zoned_datetime(zone.clone())));
         for index in keep.kept(&times, |time, format| time.strftime(format).to_string()) {
             expired.remove(&entries[index].id);
         }

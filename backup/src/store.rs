@@ -413,6 +413,7 @@ fn blocking<T: Send + 'static>(
 /// With explicit credentials, the library asks no other address for them.
 fn s3(spec: &RepositorySpec, credentials: &S3Credentials, timeout: Duration) -> object_store::Result<S3> {
     // It fails if there is one already.
+    #[expect(deprecated, reason = "the provider of pvc-identity, which this program does not link")]
     drop(rustls::crypto::ring::default_provider().install_default());
     let (scheme, rest) = spec.location.split_once("://").unwrap_or_default();
     let (server, path) = rest.split_once('/').unwrap_or_default();

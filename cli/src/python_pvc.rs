@@ -40,7 +40,7 @@ pub fn translated(line: &[OsString]) -> Vec<OsString> {
 /// The first row of the table that has this command.
 pub fn hint(line: &[OsString]) -> Option<String> {
     PAGE.lines().find_map(|row| {
-        let (commands, ours) = row.strip_prefix("| `")?.strip_suffix(" |")?.split_once("` | ")?;
+        let (commands, ours) = row.strip_circumfix("| `", " |")?.split_once("` | ")?;
         let old = commands.split("`, `").find(|old| position(line, old).is_some())?;
         Some(format!("If you know `{old}` from the Python PVC, here: {ours}"))
     })

@@ -95,7 +95,7 @@ pub fn next_extent(file: &File, within: Range<u64>) -> io::Result<Option<Range<u
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

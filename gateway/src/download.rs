@@ -130,7 +130,7 @@ pub fn body_until_shutdown(
 
 /// Only "bytes=N-" counts, which resumes a download.
 fn range_start(headers: &HeaderMap) -> Option<u64> {
-    headers.get(RANGE)?.to_str().ok()?.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok()
+    headers.get(RANGE)?.to_str().ok()?.strip_circumfix("bytes=", '-')?.parse().ok()
 }
 
 async fn next(pieces: &mut Streaming<VolumePiece>) -> Result<VolumePiece, Status> {

@@ -31,7 +31,7 @@ async fn main() -> anyhow::Result<()> {
     start_logging(&args.log_format);
     raise_file_limit();
     // This fails only if a provider is already installed, and nothing else in this process installs one.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(pvc_identity::crypto_provider().install_default());
     let config = Config::load(&args)?;
 
     let credentials = Credentials::load(&config.credentials)?;

@@ -35,7 +35,7 @@ fn variables<'p>(template: &'static str, path: &'p str) -> Option<Vec<Variable<'
     let mut variables = Vec::new();
     for pattern in template.strip_suffix(verb)?.split('/') {
         let value = segments.next()?;
-        match pattern.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) {
+        match pattern.strip_circumfix('{', '}') {
             Some(field) if !value.is_empty() => variables.push(Variable { field, value }),
             None if pattern == value => {}
             _ => return None,

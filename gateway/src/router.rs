@@ -10,7 +10,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use http::header::{
-    CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{Method, Uri};
 use pvc_client::Coordinators;
@@ -139,8 +139,21 @@ pub fn build(gateway: Gateway) -> Router {
         .fallback(method_or_page)
         .method_not_allowed_fallback(no_such_method)
         .layer(CompressionLayer::new().quality(CompressionLevel::Precise(3)).compress_when(worthwhile))
+        .layer(middleware::map_request(accept_identity_for_writes))
         .layer(middleware::from_fn_with_state(gateway.metrics.clone(), note_access))
         .with_state(gateway)
+}
+
+/// The compression layer would carry out a write that refuses all our encodings, and then answer 406.
+async fn accept_identity_for_writes(mut request: Request) -> Request {
+    let may_refuse = |value: &HeaderValue| {
+        let codings = value.to_str().unwrap_or_default().to_ascii_lowercase();
+        codings.contains("identity") || codings.contains('*')
+    };
+    if request.headers().get_all(ACCEPT_ENCODING).iter().any(may_refuse) && !request.method().is_safe() {
+        request.headers_mut().remove(ACCEPT_ENCODING);
+    }
+    request
 }
 
 async fn method_or_page(gateway: State<Gateway>, request: Request) -> Response {

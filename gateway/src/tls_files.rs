@@ -83,7 +83,7 @@ fn load(cert: &Path, key: &Path) -> Result<Loaded, TlsFilesError> {
         leaf.ok_or_else(|| TlsFilesError::NoCertificate(cert.to_owned()))?.1.validity().not_after.timestamp();
     let private = PrivateKeyDer::from_pem_file(key).map_err(unreadable(key))?;
     let unusable = |source| TlsFilesError::Unusable { cert: cert.to_owned(), key: key.to_owned(), source };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(pvc_identity::crypto_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
         .map_err(unusable)?

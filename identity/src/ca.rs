@@ -319,7 +319,7 @@ impl Ca {
             let root = root.map_err(|_| CaError::NotOurs("it is not a PEM certificate"))?;
             roots.add(root).map_err(CaError::HeldNotOurs)?;
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crate::crypto_provider());
         let verifier = CallerVerifier::new(provider, Arc::new(roots), &self.cluster_id, ClientAuth::Required)
             .map_err(CaError::Callers)?;
         verifier.verify_client_cert(held, &[], unix_time(at)).map(drop).map_err(CaError::HeldNotOurs)

@@ -82,7 +82,7 @@ impl PeerIdentity {
 
     /// Whether `leaf`, the certificate of this peer, is signed by one of these roots. It may have expired.
     pub(crate) fn is_signed_under(&self, leaf: Option<&CertificateDer<'_>>, roots: RootCertStore) -> bool {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crate::crypto_provider());
         let verifier = CallerVerifier::new(provider, Arc::new(roots), &self.cluster_id, ClientAuth::Required);
         let (Ok(verifier), Some(leaf)) = (verifier, leaf) else { return false };
         verifier.verify_client_cert(leaf, &[], unix_time(self.not_before)).is_ok()

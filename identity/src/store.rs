@@ -134,7 +134,7 @@ impl TlsStore {
     /// Loads credentials even if they have expired. For a node, which keeps running while its own certificate
     /// is renewed. Peers refuse an expired certificate.
     pub fn of_node(credentials: Credentials) -> Result<Arc<Self>, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crate::crypto_provider());
         let loaded = Loaded::new(&provider, credentials)?;
         Ok(Arc::new(Self { provider, loaded: ArcSwap::from_pointee(loaded), trust: AtomicU64::new(0) }))
     }
@@ -283,7 +283,7 @@ pub struct PinnedCa {
 
 impl PinnedCa {
     pub fn new(pin: CaPin) -> Result<Self, ConnectError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crate::crypto_provider());
         let verifier = Arc::new(ServerVerifier::pinned(&provider, pin));
         let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])

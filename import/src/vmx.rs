@@ -85,7 +85,7 @@ fn unquote(value: &str) -> String {
         rest = &tail[if escaped.is_some() { 2 } else { 0 }..];
         bytes.push(escaped.map_or(*first, |byte| byte[0]));
     }
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy_owned(bytes)
 }
 
 /// Gives the guest the UUID and the serial number that it has seen. `uuid`: such as "56 4d 10 20 30 40 50 60-70 80 90 a0 b0 c0 d0 01".

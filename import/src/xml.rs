@@ -11,10 +11,10 @@ const DEPTH_MAX: usize = 64;
 const ELEMENTS_MAX: usize = 50_000;
 
 pub fn parse(text: &str) -> Result<Element, Rejection> {
-    let wrong = |error: quick_xml::Error| unreadable(format!("it is no XML: {error}"));
+    let wrong = |error: tree::ParseError| unreadable(format!("it is no XML: {error}"));
     let (mut reader, mut depth, mut elements) = (quick_xml::Reader::from_str(text), 0_usize, 0);
     loop {
-        match reader.read_event().map_err(wrong)? {
+        match reader.read_event().map_err(|error| wrong(error.into()))? {
             Event::Start(_) => (depth, elements) = (depth + 1, elements + 1),
             Event::Empty(_) => elements += 1,
             Event::End(_) => depth = depth.saturating_sub(1),
@@ -101,4 +101,15 @@ pub fn unread(element: &Element, read: &[&str]) -> Vec<String> {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_the_mistake() {
+        let refusal = parse("<Envelope><Disk></Envelope>").unwrap_err().to_string();
+        assert!(refusal.contains("</Disk>"), "{refusal}");
+    }
 }

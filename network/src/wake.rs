@@ -9,28 +9,25 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use rtnetlink::MulticastGroup;
-use tokio::task::JoinHandle;
+use rtnetlink::packet_route::RouteNetlinkMessage;
+use rtnetlink::proto::NetlinkUnsolicitedStream;
+use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 /// Changes that follow each other within this time count as one.
 const SETTLE: Duration = Duration::from_millis(30);
 
-type Messages = futures::channel::mpsc::UnboundedReceiver<(
-    rtnetlink::packet_core::NetlinkMessage<rtnetlink::packet_route::RouteNetlinkMessage>,
-    rtnetlink::sys::SocketAddr,
-)>;
-
 /// The kernel's notifications for the network namespace in which this was opened.
 pub struct Wake {
-    messages: Messages,
-    connection: JoinHandle<()>,
+    messages: NetlinkUnsolicitedStream<RouteNetlinkMessage>,
+    connection: AbortHandle,
 }
 
 impl Wake {
     pub fn open() -> io::Result<Wake> {
         let groups = [MulticastGroup::Link, MulticastGroup::Ipv4Ifaddr, MulticastGroup::Ipv6Ifaddr];
         let (connection, _, messages) = rtnetlink::new_multicast_connection(&groups)?;
-        Ok(Wake { messages, connection: tokio::spawn(connection) })
+        Ok(Wake { messages, connection: tokio::spawn(connection).abort_handle() })
     }
 
     /// Waits for a change, and until no more follow. Returns false if the connection has ended; then open a new one.

@@ -148,7 +148,7 @@ pub fn check_raw_xml(text: &str) -> Result<(), RawXmlError> {
         let at = reader.buffer_position() as usize;
         let event = reader.read_event().map_err(|e| {
             let (line, column) = line_column(text, reader.error_position() as usize);
-            RawXmlError::Malformed { line, column, detail: plain_words(&e) }
+            RawXmlError::Malformed { line, column, detail: tree::ParseError::from(e).to_string() }
         })?;
         match event {
             Event::Start(start) => check.open(&start, at)?,
@@ -203,7 +203,7 @@ impl Check<'_> {
             let attribute = attribute.map_err(|e| malformed(e.to_string()))?;
             attribute
                 .normalized_value(quick_xml::XmlVersion::Explicit1_0)
-                .map_err(|e| malformed(e.to_string()))?;
+                .map_err(|e| malformed(tree::ParseError::from(e).to_string()))?;
             has_type |= attribute.key.as_ref() == "type";
         }
         if self.root_ended {
@@ -267,14 +267,6 @@ impl Check<'_> {
 }
 
 /// The parser's message, without its name for the kind of error.
-fn plain_words(error: &quick_xml::Error) -> String {
-    match error {
-        quick_xml::Error::Syntax(e) => e.to_string(),
-        quick_xml::Error::IllFormed(e) => e.to_string(),
-        other => other.to_string(),
-    }
-}
-
 /// Converts a byte offset to line and column. Both start at 1; columns count characters.
 fn line_column(text: &str, offset: usize) -> (usize, usize) {
     let mut offset = offset.min(text.len());

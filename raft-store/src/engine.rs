@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::codec::{IdentityProto, LogHeadProto};
@@ -33,7 +33,11 @@ pub(crate) struct LogWrite {
 /// Who is notified when a change and all earlier ones are durable.
 pub(crate) enum LogDone {
     Nobody,
-    Raft(IOFlushed<TypeConfig>),
+    /// Dropping `pending` wakes those who wait for this append too.
+    Raft {
+        flushed: IOFlushed<TypeConfig>,
+        pending: watch::Sender<()>,
+    },
     Caller(oneshot::Sender<io::Result<()>>),
 }
 
@@ -41,7 +45,10 @@ impl LogDone {
     pub fn complete(self, result: io::Result<()>) {
         match self {
             LogDone::Nobody => {}
-            LogDone::Raft(flushed) => flushed.io_completed(result),
+            LogDone::Raft { flushed, pending } => {
+                flushed.io_completed(result);
+                drop(pending);
+            }
             // The caller may be gone. The change is complete anyway.
             LogDone::Caller(caller) => drop(caller.send(result)),
         }

@@ -1,4 +1,4 @@
-//! Completes changes of voters that an earlier leader did not complete. Raft makes such a change in two
+//! Completes changes of voters that an earlier leader did not complete. Raft replaces a voter in two
 //! steps: first the old and the new voters decide together, then the new voters alone. If the leader dies
 //! between the steps, the first state remains. In that state the death of one member can stop the cluster,
 //! and Raft does not end it automatically.

@@ -54,7 +54,6 @@ fn followed(metrics: &Metrics) -> Option<Leader> {
 /// Watches the current leader until the store stops.
 pub(crate) async fn keep(inner: Arc<Inner>, mut closing: watch::Receiver<bool>) {
     let pause = inner.options.timing.heartbeat;
-    // These metrics are enough. The complete metrics change with every entry.
     let mut metrics = inner.raft.server_metrics();
     loop {
         let leader = followed(&metrics.borrow_watched());

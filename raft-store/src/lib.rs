@@ -13,7 +13,6 @@ mod disk;
 mod engine;
 #[cfg(test)]
 mod golden;
-mod heartbeats;
 mod joint;
 mod key;
 mod leader_watch;

@@ -13,7 +13,7 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::codec::{CodecError, LogEntryProto, LogHeadProto, decode};
 use crate::engine::{LogDone, LogEngine, LogWrite};
@@ -47,6 +47,8 @@ struct Inner {
     unwritten: VecDeque<(u64, u64)>,
     /// Entries up to this index can be read from the engine and may leave the cache.
     written: u64,
+    /// Closes when the latest append is durable or has failed.
+    appending: Option<watch::Receiver<()>>,
 }
 
 impl Inner {
@@ -129,6 +131,7 @@ impl LogStore {
             submitted: 0,
             unwritten: VecDeque::new(),
             written: head.last.map_or(0, |last| last.index),
+            appending: None,
         };
         for (index, entry) in entries {
             inner.put(index, entry);
@@ -165,6 +168,15 @@ impl LogStore {
             self.submit(&mut inner, Vec::new(), None, LogDone::Caller(sender));
         }
         receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))
+    }
+
+    /// Waits until the disk has finished with the entries that were appended so far.
+    pub(crate) async fn appended(&self) {
+        let appending = self.inner.lock().appending.clone();
+        if let Some(mut appending) = appending {
+            // Nothing is ever sent, so this ends when the channel closes.
+            let _ = appending.changed().await;
+        }
     }
 
     fn submit(&self, inner: &mut Inner, entries: Vec<(u64, Bytes)>, purge: Option<u64>, done: LogDone) {
@@ -289,7 +301,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         inner.last = Some(last);
         inner.shrink(&*self.engine);
-        self.submit(&mut inner, encoded, None, LogDone::Raft(callback));
+        let (pending, appending) = watch::channel(());
+        inner.appending = Some(appending);
+        self.submit(&mut inner, encoded, None, LogDone::Raft { flushed: callback, pending });
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use crate::codec::decode;
 use crate::member::{Member, MemberId, MemberNode};
 use crate::raft::{LogId, Membership, TypeConfig};
 use crate::rpc::{HelloProto, RpcKind, TransportError};
-use crate::status::instant;
+use crate::status::{Role, Status, instant};
 use crate::store::{Inner, Store};
 
 /// A learner may be promoted if it is at most this many entries behind.
@@ -160,8 +160,24 @@ impl Store {
         self.change(one, &metrics, ChangeMembers::ReplaceAllVoters(voters), true).await
     }
 
-    /// Asks a voter to take over leadership. Returns as soon as it was asked. `leadership` and `status` show
-    /// the result.
+    /// Transfers the leadership until another member leads, and returns that one. The caller limits the time.
+    #[boxed]
+    pub async fn hand_over(&self, to: MemberId) -> Result<MemberId, MembersError> {
+        let mut statuses = self.status();
+        loop {
+            let term = self.leading()?.current_term;
+            self.transfer_leadership(to).await?;
+            let is_over = |now: &Status| now.role == Role::Stopped || now.term > term && now.leader.is_some();
+            let status = statuses.wait_for(is_over).await.map_err(|_| MembersError::Stopped)?;
+            let leader = status.leader.as_ref().ok_or(MembersError::Stopped)?;
+            if leader.id != status.id {
+                return Ok(leader.id);
+            }
+        }
+    }
+
+    /// Asks a voter to take over leadership. Returns as soon as it was asked. If that voter does not catch up
+    /// within an election timeout, this member stands for election again.
     #[boxed]
     pub async fn transfer_leadership(&self, to: MemberId) -> Result<(), MembersError> {
         let metrics = self.leading()?;

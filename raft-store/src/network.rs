@@ -9,8 +9,8 @@ use bytes::Bytes;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use prost::Message;
@@ -21,7 +21,7 @@ use crate::member::{Member, MemberId, MemberNode};
 use crate::patience::Patience;
 use crate::raft::{TypeConfig, Vote};
 use crate::rpc::{
-    EnvelopeProto, RpcKind, SnapshotHeaderProto, TransferAnswerProto, Transport, TransportError,
+    Appended, EnvelopeProto, RpcKind, SnapshotHeaderProto, TransferAnswerProto, Transport, TransportError,
 };
 use crate::snapshot::SnapshotReader;
 use crate::timing::Timing;
@@ -137,7 +137,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let body = crate::rpc::append_request(&rpc).encode_to_vec();
         let answer = self.call(RpcKind::Append, RPCTypes::AppendEntries, body, self.append).await;
         // Reported as unreachable, because openraft pauses then. After a plain timeout it would resend at
@@ -146,7 +146,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             RPCError::Timeout(timeout) => unreachable(&timeout),
             other => other,
         })?;
-        crate::rpc::append_response_from(answer).map_err(malformed)
+        crate::rpc::append_response_from(answer, Appended::from(&rpc)).map_err(malformed)
     }
 
     async fn vote(

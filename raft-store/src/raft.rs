@@ -62,9 +62,6 @@ pub enum Applied {
     Outcomes(Vec<Outcome>),
 }
 
-/// No call to a peer that openraft limits lasts longer.
-const CALL_MOST: Duration = Duration::from_secs(20);
-
 /// Tokio with a separate random number generator for each store, so that elections can be reproduced from a
 /// seed. The tasks that openraft spawns use the same generator.
 #[derive(Debug)]
@@ -140,14 +137,11 @@ impl AsyncRuntime for SeededRuntime {
         TokioRuntime::sleep_until(deadline)
     }
 
-    /// openraft gives up a vote after the shortest election timeout, although the vote may still decide the
-    /// election. All calls to peers have their own deadlines (`network`), so openraft's are not needed.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        let is_stores_own = OWN.try_with(|_| ()).is_ok();
-        TokioRuntime::timeout(if is_stores_own { duration.max(CALL_MOST) } else { duration }, future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

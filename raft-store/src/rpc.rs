@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use prost::Message;
 use tokio::io::AsyncRead;
@@ -284,15 +284,18 @@ pub(crate) fn vote_request(rpc: &VoteRequest<TypeConfig>) -> VoteRequestProto {
     VoteRequestProto {
         vote: Some((&rpc.vote).into()),
         last: rpc.last_log_id.as_ref().map(Into::into),
-        transfer: rpc.leadership_transfer,
+        transfer: rpc.leadership_transfer_from.is_some(),
     }
 }
 
-pub(crate) fn vote_request_from(bytes: Bytes) -> Result<VoteRequest<TypeConfig>, CodecError> {
+/// `own`: the receiver's vote.
+pub(crate) fn vote_request_from(bytes: Bytes, own: Vote) -> Result<VoteRequest<TypeConfig>, CodecError> {
     let form: VoteRequestProto = decode("vote request", bytes)?;
-    let vote = need(form.vote, "vote request", "vote")?.into();
-    let mut request = VoteRequest::new(vote, form.last.map(LogId::from));
-    request.leadership_transfer = form.transfer;
+    let vote = need(form.vote, "vote request", "vote")?;
+    let mut request = VoteRequest::new(vote.into(), form.last.map(LogId::from));
+    // A transfer comes from the one leader of the term before the candidate's. It ends only that leader's lease.
+    let follows_that_leader = own.is_committed() && vote.term.checked_sub(1) == Some(own.leader_id().term);
+    request.leadership_transfer_from = (form.transfer && follows_that_leader).then_some(own);
     Ok(request)
 }
 
@@ -329,24 +332,44 @@ pub(crate) fn append_request_from(bytes: Bytes) -> Result<AppendEntriesRequest<T
     })
 }
 
-pub(crate) fn append_response(rpc: &AppendEntriesResponse<TypeConfig>) -> AppendResponseProto {
+/// The entries of an append request. Its response refers to them without repeating their ids.
+#[derive(Clone, Copy)]
+pub(crate) struct Appended {
+    previous: Option<LogId>,
+    last: Option<LogId>,
+}
+
+impl From<&AppendEntriesRequest<TypeConfig>> for Appended {
+    fn from(rpc: &AppendEntriesRequest<TypeConfig>) -> Self {
+        let last = rpc.entries.last().map(|entry| entry.log_id);
+        Appended { previous: rpc.prev_log_id, last: last.or(rpc.prev_log_id) }
+    }
+}
+
+pub(crate) fn append_response(rpc: &AppendResult<TypeConfig>, appended: Appended) -> AppendResponseProto {
     let (answer, upto, vote) = match rpc {
-        AppendEntriesResponse::Success => (AppendAnswer::Success, None, None),
-        AppendEntriesResponse::PartialSuccess(upto) => (AppendAnswer::Partial, upto.as_ref(), None),
-        AppendEntriesResponse::Conflict => (AppendAnswer::Conflict, None, None),
-        AppendEntriesResponse::HigherVote(vote) => (AppendAnswer::HigherVote, None, Some(vote)),
+        Ok(upto) if *upto == appended.last => (AppendAnswer::Success, None, None),
+        Ok(upto) => (AppendAnswer::Partial, upto.as_ref(), None),
+        Err(AppendError::Conflict { .. }) => (AppendAnswer::Conflict, None, None),
+        Err(AppendError::HigherVote(vote)) => (AppendAnswer::HigherVote, None, Some(vote)),
     };
     AppendResponseProto { answer: answer.into(), upto: upto.map(Into::into), vote: vote.map(Into::into) }
 }
 
-pub(crate) fn append_response_from(bytes: Bytes) -> Result<AppendEntriesResponse<TypeConfig>, CodecError> {
+pub(crate) fn append_response_from(
+    bytes: Bytes,
+    appended: Appended,
+) -> Result<AppendResult<TypeConfig>, CodecError> {
     let form: AppendResponseProto = decode("append response", bytes)?;
     Ok(match form.answer() {
-        AppendAnswer::Success => AppendEntriesResponse::Success,
-        AppendAnswer::Partial => AppendEntriesResponse::PartialSuccess(form.upto.map(LogId::from)),
-        AppendAnswer::Conflict => AppendEntriesResponse::Conflict,
+        AppendAnswer::Success => Ok(appended.last),
+        AppendAnswer::Partial => Ok(form.upto.map(LogId::from)),
+        AppendAnswer::Conflict => {
+            let log_id = need(appended.previous, "append request in conflict", "previous")?;
+            Err(AppendError::Conflict { log_id, hint: None })
+        }
         AppendAnswer::HigherVote => {
-            AppendEntriesResponse::HigherVote(need(form.vote, "append response", "vote")?.into())
+            Err(AppendError::HigherVote(need(form.vote, "append response", "vote")?.into()))
         }
         AppendAnswer::Unknown => {
             return Err(CodecError::Missing { form: "append response", field: "answer" });
@@ -366,4 +389,23 @@ pub(crate) fn transfer_request_from(bytes: Bytes) -> Result<TransferLeaderReques
     let form: TransferProto = decode("transfer request", bytes)?;
     let vote = need(form.from_leader, "transfer request", "from_leader")?.into();
     Ok(TransferLeaderRequest::new(vote, form.to, form.last.map(LogId::from)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_ends_only_the_lease_of_the_leader_that_made_it() {
+        let ended_lease = |transfer: bool, own: Vote| {
+            let form = VoteRequestProto { vote: Some((&Vote::new(8, 2)).into()), last: None, transfer };
+            vote_request_from(form.encode_to_vec().into(), own).unwrap().leadership_transfer_from
+        };
+        let leader = Vote::new_committed(7, 1);
+        assert_eq!(ended_lease(true, leader), Some(leader));
+        assert_eq!(ended_lease(false, leader), None);
+        for other in [Vote::new_committed(6, 3), Vote::new_committed(8, 3), Vote::new(7, 3)] {
+            assert_eq!(ended_lease(true, other), None, "{other}");
+        }
+    }
 }

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use openraft::Snapshot;
 use openraft::errors::RaftError;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::AppendError;
 use openraft::rt::WatchReceiver;
 use prost::Message;
 use tokio::io::AsyncRead;
@@ -17,7 +17,7 @@ use crate::member::{MemberId, Standing};
 use crate::raft::{SnapshotMeta, Vote};
 use crate::reads::Asker;
 use crate::rpc::{
-    AttendProto, EnvelopeProto, HelloProto, ReadIndexProto, RpcError, RpcKind, SnapshotHeaderProto,
+    Appended, AttendProto, EnvelopeProto, HelloProto, ReadIndexProto, RpcError, RpcKind, SnapshotHeaderProto,
     TransferAnswerProto,
 };
 use crate::store::{ReadError, Store};
@@ -54,22 +54,31 @@ impl Store {
     pub async fn handle(&self, from: MemberId, kind: RpcKind, payload: Bytes) -> Result<Bytes, RpcError> {
         let body = self.accept(from, kind, payload)?;
         let raft = &self.inner.raft;
+        let own_vote = || raft.server_metrics().borrow_watched().vote;
         let answer = match kind {
             RpcKind::Vote => {
-                let answer = raft.vote(crate::rpc::vote_request_from(body)?).await.map_err(stopped)?;
+                let request = crate::rpc::vote_request_from(body, own_vote())?;
+                let answer = raft.vote(request).await.map_err(stopped)?;
                 crate::rpc::vote_response(&answer).encode_to_vec()
             }
             RpcKind::PreVote => {
-                let answer = raft.pre_vote(crate::rpc::vote_request_from(body)?).await.map_err(stopped)?;
+                let request = crate::rpc::vote_request_from(body, own_vote())?;
+                let answer = raft.pre_vote(request).await.map_err(stopped)?;
                 crate::rpc::vote_response(&answer).encode_to_vec()
             }
             RpcKind::Append => {
                 let request = crate::rpc::append_request_from(body)?;
+                let appended = Appended::from(&request);
+                let is_heartbeat = request.entries.is_empty();
                 let answer = raft.append_entries(request).await.map_err(stopped)?;
-                if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+                if is_heartbeat && answer.is_ok() {
+                    // The leader counts on members that answer. One whose disk hangs must fall silent.
+                    self.inner.log.appended().await;
+                }
+                if !matches!(answer, Err(AppendError::HigherVote(_))) {
                     self.inner.heard_leader(from);
                 }
-                crate::rpc::append_response(&answer).encode_to_vec()
+                crate::rpc::append_response(&answer, appended).encode_to_vec()
             }
             RpcKind::TransferLeader => {
                 let request = crate::rpc::transfer_request_from(body)?;

@@ -92,15 +92,9 @@ async fn start(
     let config = config(&options)?;
     let seed = options.seed.unwrap_or_else(rand::random);
     let id = options.me.id;
-    let led = opened.head.vote.as_ref().is_some_and(|vote| vote.committed && vote.voted_for == id);
     let new = Raft::new(id, config, caller.clone(), log.clone(), machine);
     let raft = crate::raft::seeded(seed, options.pause.clone(), new).await;
     let raft = raft.map_err(|fatal| OpenError::Raft(fatal.to_string()))?;
-    if led {
-        // When a whole cluster is switched on again, its last leader asks first: leadership stays where it was,
-        // and no election timeout must pass. The pre-vote protects a leader that was elected in the meantime.
-        raft.trigger().elect(true).await.map_err(|fatal| OpenError::Raft(fatal.to_string()))?;
-    }
     let inner = Arc::new(Inner {
         raft,
         identity: opened.identity,
@@ -127,7 +121,6 @@ async fn start(
     let pause = inner.options.pause.as_ref();
     crate::pause::spawn(pause, crate::status::follow(inner.clone(), inner.closing.subscribe()));
     crate::pause::spawn(pause, crate::status::guard(inner.clone(), inner.closing.subscribe()));
-    crate::pause::spawn(pause, crate::heartbeats::send(inner.clone(), inner.closing.subscribe()));
     crate::pause::spawn(pause, crate::joint::finish(inner.clone(), inner.closing.subscribe()));
     crate::pause::spawn(pause, crate::leader_watch::keep(inner.clone(), inner.closing.subscribe()));
     crate::pause::spawn(pause, crate::patience::keep(inner.clone(), inner.closing.subscribe()));
@@ -147,14 +140,11 @@ fn config(options: &Options) -> Result<Arc<Config>, OpenError> {
         snapshot_policy: SnapshotPolicy::LogsSinceLast(checkpoint.entries.max(1)),
         max_in_snapshot_log_to_keep: checkpoint.keep,
         purge_batch_size: (checkpoint.entries / 10).max(1),
-        // Must be larger than the distance between two checkpoints. Otherwise a snapshot would not end the
-        // lag.
-        replication_lag_threshold: checkpoint.entries * 2 + checkpoint.keep + 1,
         max_payload_entries: 300,
         enable_pre_vote: Some(true),
-        // After a restart, this member's state may be older than what it acknowledged as leader. Therefore it
-        // must be elected again.
-        enable_leader_restore: Some(false),
+        // When a whole cluster is switched on again, its last leader stands for election at once: leadership stays
+        // where it was, and no election timeout must pass.
+        enable_leader_restore: Some(true),
         ..Config::default()
     };
     let config = config.validate().map_err(|error| OpenError::Raft(error.to_string()))?;

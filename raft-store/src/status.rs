@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ServerState;
+use openraft::metrics::RaftServerMetrics;
 use openraft::rt::WatchReceiver;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::engine::FsyncFigures;
 use crate::member::{Member, MemberId};
@@ -246,6 +247,14 @@ fn leadership_of(metrics: &Metrics) -> Option<Leadership> {
     (leads && applied).then_some(Leadership { term })
 }
 
+/// The rest of these metrics changes with each message of the leader.
+fn has_same_roles(one: &RaftServerMetrics<TypeConfig>, other: &RaftServerMetrics<TypeConfig>) -> bool {
+    one.vote == other.vote
+        && one.state == other.state
+        && one.current_leader == other.current_leader
+        && one.membership_config.log_id() == other.membership_config.log_id()
+}
+
 /// Updates the status until the store stops. Changes of leadership are shown at once, and other figures once
 /// for each heartbeat.
 pub(crate) async fn follow(inner: Arc<Inner>, mut closing: watch::Receiver<bool>) {
@@ -272,7 +281,8 @@ pub(crate) async fn follow(inner: Arc<Inner>, mut closing: watch::Receiver<bool>
         }
         // A new leader must first apply the first entry of its term, and callers wait for that. The two kinds
         // of metrics are also not updated at the same moment.
-        let known = server.borrow_watched().state == now.state;
+        let seen = server.borrow_watched().clone();
+        let known = seen.state == now.state;
         let settled = known && (now.state != ServerState::Leader || leadership.is_some());
         let figures = async {
             if settled {
@@ -282,7 +292,7 @@ pub(crate) async fn follow(inner: Arc<Inner>, mut closing: watch::Receiver<bool>
         };
         let ended = tokio::select! {
             changed = figures => changed.is_err(),
-            changed = server.changed() => changed.is_err(),
+            changed = server.wait_until(|server| !has_same_roles(server, &seen)) => changed.is_err(),
             _ = resigned.changed() => false,
             _ = closing.wait_for(|closing| *closing) => false,
         };
@@ -294,6 +304,15 @@ pub(crate) async fn follow(inner: Arc<Inner>, mut closing: watch::Receiver<bool>
             // Wait for the last metrics, so that the status shows that the store has stopped.
             let _ = metrics.wait_until(|m| m.running_state.is_err()).await;
         }
+    }
+}
+
+impl Inner {
+    /// Sleeps until the next multiple of `period` since the store was opened. Periodic tasks thus share their wake-ups.
+    async fn next_period(&self, period: Duration) {
+        let now = Instant::now();
+        let past = (now - self.opened).as_nanos() % period.as_nanos();
+        sleep_until(now + period - Duration::from_nanos(past as u64)).await;
     }
 }
 

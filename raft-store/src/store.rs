@@ -313,8 +313,8 @@ impl Store {
     /// Whether this member leads, and a quorum, including this member, has answered messages that it *sent*
     /// less than `d` ago on its own monotonic clock. This proves two things: when the messages were sent, no
     /// newer leader had been elected with the votes of those members. And none of them votes for another
-    /// member until its election timeout has passed since then. It does not prove that this member leads now.
-    /// A single voter always has a quorum.
+    /// member until its election timeout has passed since then, unless this member transfers its leadership. It
+    /// does not prove that this member leads now. A single voter always has a quorum.
     pub fn quorum_acked_within(&self, d: Duration) -> bool {
         self.inner.quorum_acked_within(d)
     }

@@ -1,5 +1,4 @@
-// Compiles the tests in one folder of test/ and runs them. Node 18 can't read TypeScript.
-import { webcrypto } from 'node:crypto';
+// Compiles the tests in one folder of test/ and runs them. Node itself reads neither JSX nor imports without an extension.
 import { readdirSync } from 'node:fs';
 import { build } from 'esbuild';
 
@@ -18,7 +17,5 @@ await build({
   sourcemap: 'inline',
 });
 process.setSourceMapsEnabled(true);
-// Node 18 lacks this global of browsers.
-globalThis.crypto ??= webcrypto;
 // The tests run in this process, so that a signal reaches the code that removes their cluster.
 await import(`../.test/${suite}.mjs`);

@@ -13,7 +13,7 @@ use pvc_proto::internal::v1::{JobMark, VerifyJob};
 use pvc_proto::v1::Backup;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::copies::{copy_plan, plan_job};
 use crate::vault::{DAY, Disk, MIB, Vault, copy_tree, flip_a_bit, make_unreadable};

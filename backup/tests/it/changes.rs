@@ -8,7 +8,7 @@ use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::job_output::Output;
 use pvc_proto::internal::v1::{DiskOrigin, JobResult, Parent, Unchanged};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::vault::{DAY, Disk, MIB, Vault, approved, files_in};
 

@@ -3,7 +3,7 @@
 use pvc_proto::internal::v1::JobMark;
 use pvc_proto::internal::v1::job_input::Input;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::vault::{Disk, MIB, Vault, approved};
 

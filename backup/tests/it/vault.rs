@@ -21,7 +21,7 @@ use pvc_proto::internal::v1::{
 };
 use pvc_proto::v1::{Backup, BackupDisk, RepositorySpec};
 use rand::rngs::StdRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use tempfile::TempDir;
 
 pub const MIB: u64 = 1 << 20;

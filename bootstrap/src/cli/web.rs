@@ -88,6 +88,6 @@ impl WebArgs {
 
 /// None: the address has an IP address, or another port than that of the coordinators.
 fn dns_name(web_address: &str) -> Option<String> {
-    let host = web_address.strip_prefix("https://")?.strip_suffix(&format!(":{PORT}"))?;
+    let host = web_address.strip_circumfix("https://", &format!(":{PORT}"))?;
     host.trim_matches(['[', ']']).parse::<IpAddr>().is_err().then(|| host.to_owned())
 }

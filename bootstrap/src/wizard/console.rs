@@ -106,7 +106,7 @@ impl Console {
                 let _ = writeln!(self.output);
                 Err(Cancelled)
             }
-            Ok(_) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+            Ok(_) => Ok(String::from_utf8_lossy_owned(bytes)),
         }
     }
 }

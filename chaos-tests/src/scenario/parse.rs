@@ -162,7 +162,7 @@ fn what(line: &str) -> Result<What, String> {
     if let Some(time) = line.strip_prefix("wait ") {
         return Ok(What::Wait(duration(time)?));
     }
-    if let Some(times) = line.strip_prefix("repeat ").and_then(|rest| rest.strip_suffix(" times:")) {
+    if let Some(times) = line.strip_circumfix("repeat ", " times:") {
         return Ok(What::Repeat(number(times)?, Vec::new()));
     }
     let Some((head, rest)) = split_head(line) else { return Ok(What::Do(Event::parse(line)?)) };

@@ -1,6 +1,6 @@
 //! Tests that inject faults, simulated and with real processes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[allow(dead_code, reason = "the daemon's own tests use the rest of it")]
 #[path = "../../../node/tests/it/daemons.rs"]
@@ -11,10 +11,9 @@ mod scenario;
 mod sim;
 mod simulated;
 
-/// The path of a program of this workspace. It is built next to the folder of the tests.
+/// The path of a program of this workspace.
 fn program(name: &str) -> PathBuf {
-    let tests = std::env::current_exe().expect("this program has a path");
-    let path = tests.parent().and_then(|deps| deps.parent()).expect("it is in target/*/deps").join(name);
+    let path = Path::new(env!("CARGO_BIN_EXE_pvc-sim")).with_file_name(name);
     assert!(
         path.exists(),
         "{} is not there: cargo build --workspace, or test the whole workspace",

@@ -159,11 +159,14 @@ fn zip(path: &Path) -> io::Result<Files> {
         let member = archive.by_index_raw(index).map_err(broken)?;
         if member.is_file() {
             // Many programs write UTF-8 without marking it.
-            let name = std::str::from_utf8(member.name_raw()).unwrap_or(member.name());
+            let name = match std::str::from_utf8(member.name_raw()) {
+                Ok(name) => name.into(),
+                Err(_) => member.name().map_err(broken)?,
+            };
             let is_readable =
                 matches!(member.compression(), CompressionMethod::Stored | CompressionMethod::Deflated);
             let place = if is_readable { Place::Zip(index) } else { Place::Refused(OTHER_METHOD) };
-            add(&mut files, name, member.size(), place)?;
+            add(&mut files, &name, member.size(), place)?;
         }
     }
     Ok(files)

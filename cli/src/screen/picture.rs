@@ -120,7 +120,7 @@ impl Server<'_> {
             return Err(self.failure("it sent something unexpected"));
         }
         let data = self.receive(w * h * 4).await?;
-        for (index, pixel) in data.chunks_exact(4).enumerate() {
+        for (index, pixel) in data.as_chunks::<4>().0.iter().enumerate() {
             let at = ((y + index / w) * width + x + index % w) * 3;
             pixels[at..at + 3].copy_from_slice(&pixel[..3]);
         }

@@ -48,7 +48,7 @@ impl<'a> Series<'a> {
     fn parts(&self) -> io::Result<Vec<Part>> {
         let part = |entry: fs::DirEntry| {
             let name = entry.file_name().into_string().ok()?;
-            let (number, first) = name.strip_prefix(self.prefix)?.strip_suffix(".jsonl")?.split_once('-')?;
+            let (number, first) = name.strip_circumfix(self.prefix, ".jsonl")?.split_once('-')?;
             Some(Part { number: number.parse().ok()?, first: first.parse().ok()?, path: entry.path() })
         };
         let entries: Vec<_> = or_empty(fs::read_dir(self.folder).and_then(Iterator::collect))?;
@@ -81,10 +81,10 @@ impl<'a> Series<'a> {
         let path = &parts[parts.len() - 1].path;
         let mut file = File::options().read(true).append(true).create(true).mode(0o600).open(path)?;
         // A crash or a full disk may have cut the last line off.
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
         file.write_all(
-            format!("{}{}\n", if last == [b'\n'] { "" } else { "\n" }, lines.join("\n")).as_bytes(),
+            format!("{}{}\n", if last == *b"\n" { "" } else { "\n" }, lines.join("\n")).as_bytes(),
         )?;
         file.sync_data()?;
         if is_new {

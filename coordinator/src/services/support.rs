@@ -51,7 +51,7 @@ async fn send(sink: &Sink<ReportFile>, name: &str, data: &[u8]) -> Result<(), St
 fn json<T: Serialize>(all: impl IntoIterator<Item = T>) -> Vec<u8> {
     all.into_iter()
         .flat_map(|one| {
-            serde_json::to_string(&one).unwrap_or_default().into_bytes().into_iter().chain([b'\n'])
+            serde_json::to_string(&one).unwrap_or_default().into_bytes().into_iter().chain(*b"\n")
         })
         .collect()
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pvc_model::node::NodeRole;
 use pvc_model::{Command, Name, Node, Rejection, World};
-use raft_store::{Member, MemberId, MemberStatus, MembersError, Role, Status as StoreStatus, Store};
+use raft_store::{Member, MemberId, MemberStatus, MembersError, Status as StoreStatus, Store};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -142,19 +142,13 @@ pub(super) async fn hand_over(shared: &Shared, to: Option<&Name>) -> Result<(), 
     if target == own {
         return Ok(());
     }
-    store.transfer_leadership(target).await.map_err(|error| failed(shared, &error))?;
-    let mut statuses = store.status();
-    let over = statuses.wait_for(|now| {
-        now.role != Role::Leader && now.leader.as_ref().is_some_and(|leader| leader.id != own)
-    });
-    let over = async { over.await.map(|now| now.leader.as_ref().map(|leader| leader.id)) };
-    match tokio::time::timeout(HAND_OVER_PATIENCE, over).await {
+    match tokio::time::timeout(HAND_OVER_PATIENCE, store.hand_over(target)).await {
         // Another voter has won the election. The caller repeats the request there.
-        Ok(Ok(leader)) if to.is_some() && leader != Some(target) => {
+        Ok(Ok(leader)) if to.is_some() && leader != target => {
             Err(status::not_leader(shared.leader().as_ref()))
         }
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(_)) => Err(status::stopping()),
+        Ok(Err(error)) => Err(failed(shared, &error)),
         Err(_) => {
             let name =
                 member_name(&world, target).map_or_else(|| target.to_string(), |name| name.to_string());

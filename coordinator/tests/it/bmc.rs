@@ -158,7 +158,7 @@ async fn power_is_not_cut_under_a_guest_that_the_cluster_does_not_know() {
     set(&api, "hv2", "b2").await;
     let (_, leader) = api.cluster.leader().await;
     let beat_with_guest = async {
-        for sequence in 1_000_000.. {
+        for sequence in 1_000_000..u64::MAX {
             let mut heartbeat = super::cluster::beat(sequence);
             heartbeat.load.vms_running = 1;
             leader.heartbeat(&name("hv2"), heartbeat).expect("acknowledged");

@@ -43,7 +43,7 @@ impl Node {
         let node = Node { silent: silent.clone(), acknowledged: acknowledged.clone() };
         let all: Vec<Coordinator> = cluster.coordinators.values().cloned().collect();
         tokio::spawn(async move {
-            for sequence in 1.. {
+            for sequence in 1..u64::MAX {
                 for other in ["hv1", "hv2", "hv3"] {
                     all.iter().for_each(|there| drop(there.heartbeat(&name(other), beat(sequence))));
                 }

@@ -31,7 +31,7 @@ impl Beating {
         let beating = Beating { silent: silent.clone() };
         let all: Vec<Coordinator> = cluster.coordinators.values().cloned().collect();
         tokio::spawn(async move {
-            for sequence in 1.. {
+            for sequence in 1..u64::MAX {
                 for node in NODES.into_iter().filter(|node| !silent.lock().contains(node)) {
                     for there in &all {
                         drop(there.heartbeat(&name(node), beat(sequence)));

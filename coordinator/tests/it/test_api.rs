@@ -170,7 +170,7 @@ fn keep_beating(cluster: &Cluster, node: &str) {
     let (node, silent) = (name(node), Arc::clone(&cluster.silent));
     let coordinators: Vec<Coordinator> = cluster.coordinators.values().cloned().collect();
     tokio::spawn(async move {
-        for sequence in 1.. {
+        for sequence in 1..u64::MAX {
             if !silent.read().contains(&node) {
                 for leader in coordinators.iter().filter(|coordinator| coordinator.leading().is_some()) {
                     let _ = leader.heartbeat(&node, beat(sequence));

@@ -109,7 +109,7 @@ impl House {
         let all: Vec<Coordinator> = self.cluster.coordinators.values().cloned().collect();
         let silent = self.silent.clone();
         tokio::spawn(async move {
-            for sequence in 1.. {
+            for sequence in 1..u64::MAX {
                 for node in &nodes {
                     if !silent.lock().contains(node.as_str()) {
                         all.iter().for_each(|there| drop(there.heartbeat(node, beat(sequence))));

@@ -172,7 +172,7 @@ async fn another_leader_goes_on() {
     let all: Vec<Coordinator> = cluster.coordinators.values().cloned().collect();
     let silent = cluster.silent.clone();
     tokio::spawn(async move {
-        for sequence in 1.. {
+        for sequence in 1..u64::MAX {
             for node in nodes.iter().filter(|node| !silent.read().contains(&name(node))) {
                 all.iter().for_each(|there| drop(there.heartbeat(&name(node), beat(sequence))));
             }

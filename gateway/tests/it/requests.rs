@@ -79,6 +79,14 @@ async fn without_a_token_only_the_open_routes_answer() {
 }
 
 #[tokio::test]
+async fn a_write_keeps_its_status_whatever_encodings_are_accepted() {
+    let gateway = fake::gateway().await.address;
+    for headers in ["Accept-Encoding: br, identity;q=0\r\n", "Accept-Encoding: *;q=0\r\n"] {
+        assert_eq!(ask(gateway, "POST", "/api/v1/vms", headers, "{").await.status, 400, "{headers}");
+    }
+}
+
+#[tokio::test]
 async fn bad_bodies_are_refused() {
     let gateway = fake::gateway().await.address;
     let unknown = ask(gateway, "POST", "/api/v1/vms", "", r#"{"name":"a","spec":{"cpus":2}}"#).await;

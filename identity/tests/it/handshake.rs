@@ -365,7 +365,7 @@ async fn careless_caller(
     shows: Option<&Credentials>,
 ) -> std::io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
     use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(pvc_identity::crypto_provider());
     let mut roots = rustls::RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(roots_pem.as_bytes()) {
         roots.add(root.unwrap()).unwrap();

@@ -35,7 +35,7 @@ fn read(file: &impl ReadAt, offset: u64, length: u64) -> io::Result<Vec<u8>> {
 
 fn entries(file: &impl ReadAt, sector: u64, count: u64) -> io::Result<Vec<u32>> {
     let bytes = read(file, sector.saturating_mul(SECTOR), 4 * count)?;
-    Ok(bytes.chunks_exact(4).map(|entry| u32::from_le_bytes(field(entry, 0))).collect())
+    Ok(bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect())
 }
 
 impl<F: ReadAt> Extent<F> {

@@ -108,7 +108,7 @@ impl<R: Read> Archive<R> {
                 return Err(damaged("it is damaged: an extent has no header"));
             }
             verify(&mut extent, 24..40)?;
-            for entry in extent[40..].chunks_exact(8).filter(|entry| entry[3] != 0) {
+            for entry in extent[40..].as_chunks::<8>().0.iter().filter(|entry| entry[3] != 0) {
                 let cluster = number(entry, 4);
                 let index =
                     self.devices.iter().position(|it| it.id == entry[3] && (cluster as u64) < clusters(it));
@@ -141,7 +141,7 @@ impl<R: Read> Archive<R> {
 /// The runs of set bits.
 fn runs(mut mask: u16) -> impl Iterator<Item = Range<usize>> {
     std::iter::from_fn(move || {
-        let start = Some(mask.trailing_zeros()).filter(|_| mask != 0)?;
+        let start = mask.lowest_one()?;
         let end = start + (mask >> start).trailing_ones();
         mask &= u16::MAX.checked_shl(end).unwrap_or(0);
         Some(start as usize..end as usize)

@@ -33,7 +33,7 @@ async fn tail(client: &Client, vm: &str) -> Result<String, CallError> {
     while let Some(chunk) = chunks.next().await {
         text.extend(chunk?.data);
     }
-    Ok(String::from_utf8_lossy(&text).into_owned())
+    Ok(String::from_utf8_lossy_owned(text))
 }
 
 /// Returns the number of boots in the VM's log.

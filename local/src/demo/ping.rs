@@ -168,7 +168,7 @@ fn request(id: u16, sequence: u16) -> [u8; 8] {
 
 /// The Internet checksum (RFC 1071) of whole 16-bit words.
 fn checksum(packet: &[u8]) -> u16 {
-    let words = packet.chunks_exact(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])));
+    let words = packet.as_chunks().0.iter().map(|pair| u32::from(u16::from_be_bytes(*pair)));
     let mut sum: u32 = words.sum();
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);

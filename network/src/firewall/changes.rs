@@ -10,7 +10,7 @@ use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rtnetlink::sys::{Socket, SocketAddr, constants::NETLINK_NETFILTER};
+use rtnetlink::sys::{Socket, SocketAddr};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
@@ -121,7 +121,7 @@ pub async fn watch(wake: Arc<Notify>) -> io::Error {
 
 /// The number of transactions in this network namespace. It overflows, so only differences matter.
 fn generation() -> io::Result<u32> {
-    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+    let socket = Socket::new(libc::NETLINK_NETFILTER)?;
     socket.bind_auto()?;
     let mut request = Vec::with_capacity(HEADERS);
     request.extend((HEADERS as u32).to_ne_bytes());
@@ -144,21 +144,21 @@ struct Listener {
 
 impl Listener {
     fn new() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_NETFILTER)?;
+        let socket = Socket::new(libc::NETLINK_NETFILTER)?;
         socket.bind_auto()?;
-        socket.set_non_blocking(true)?;
+        socket.set_nonblocking(true)?;
         rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, QUEUE_BYTES)?;
         socket.add_membership(GROUP)?;
-        Ok(Listener { socket, piece: Vec::with_capacity(PIECE_BYTES_MAX), begun: BTreeMap::new() })
+        Ok(Listener { socket, piece: vec![0; PIECE_BYTES_MAX], begun: BTreeMap::new() })
     }
 
     /// Reads all reports that have arrived. Returns false if some were lost because the buffer was full.
     fn read(&mut self, mut each: impl FnMut(Transaction)) -> io::Result<bool> {
         let mut complete = true;
         loop {
-            self.piece.clear();
-            match self.socket.recv(&mut self.piece, 0) {
-                Ok(bytes) => complete &= bytes == self.piece.len(),
+            // With this flag, the result is the real length, also of a piece that did not fit.
+            let length = match self.socket.recv(&mut self.piece, libc::MSG_TRUNC) {
+                Ok(length) => length,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(complete),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) if error.raw_os_error() == Some(rustix::io::Errno::NOBUFS.raw_os_error()) => {
@@ -167,8 +167,9 @@ impl Listener {
                     continue;
                 }
                 Err(error) => return Err(error),
-            }
-            for message in Message::all(&self.piece) {
+            };
+            complete &= length <= PIECE_BYTES_MAX;
+            for message in Message::all(&self.piece[..length.min(PIECE_BYTES_MAX)]) {
                 if message.kind == NEWGEN {
                     let (process, name) = (message.number(2), message.text(3));
                     let by = format!("{} ({})", name.unwrap_or("somebody"), process.unwrap_or(0));

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use futures::TryStreamExt as _;
 use ipnet::IpNet;
 use pvc_model::network::Vni;
 use pvc_model::network::host::HostPlan;
@@ -35,14 +34,13 @@ pub async fn internal(site: &Site, devices: &[Device]) -> Result<Vec<IpNet>, Net
 }
 
 async fn of(netlink: &Netlink, device: &Device) -> Result<Vec<IpNet>, NetlinkError> {
-    let addresses = netlink.handle.address().get().set_link_index_filter(device.index).execute();
-    let addresses: Vec<Option<Address>> = addresses.map_ok(Address::read).try_collect().await?;
+    let addresses = netlink.addresses().await?;
     let network = |found: Address| {
         let is_of_the_link = matches!(found.address, IpAddr::V6(v6) if v6.is_unicast_link_local());
         let network = IpNet::new(found.address, found.prefix).ok()?.trunc();
         (!is_of_the_link).then_some(network)
     };
-    Ok(addresses.into_iter().flatten().filter_map(network).collect())
+    Ok(addresses.into_iter().filter(|found| found.device == device.index).filter_map(network).collect())
 }
 
 /// The administrator's own devices that are named like the bridge of a client network, such as "vmbr1".

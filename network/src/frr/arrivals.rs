@@ -15,6 +15,7 @@ use std::time::Duration;
 use pvc_model::network::host::{HostPlan, Port};
 use pvc_model::network::{Attachment, Vni};
 use pvc_model::vm::Mac;
+use rtnetlink::NeighbourMessageBuilder;
 use rtnetlink::packet_route::neighbour::{NeighbourFlags, NeighbourState};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -120,16 +121,13 @@ async fn see_to(one: Here, run_dir: &Path) -> Result<(), VtyError> {
     let Ok(netlink) = Netlink::open() else { return Ok(()) };
     // The entry looks as if the bridge had learned it from a frame of the guest. So it expires in the same way, and
     // moves when the guest does.
-    let told = netlink
-        .handle
-        .neighbours()
-        .add_bridge(one.index, &one.mac.0)
+    let entry = NeighbourMessageBuilder::new()
+        .ifindex(one.index)
+        .link_layer_address(&one.mac.0)
         .state(NeighbourState::Reachable)
         .flags(NeighbourFlags::Controller)
-        .replace()
-        .execute()
-        .await;
-    match told {
+        .build();
+    match netlink.handle.neighbour().replace(entry).execute().await {
         Ok(()) => {
             tracing::info!(
                 mac = %one.mac, vni = %one.vni,

@@ -193,22 +193,19 @@ fn difference(plan: &HostPlan, bridges: &BTreeMap<Vni, &Device>, addresses: &[Ad
 }
 
 async fn add(handle: rtnetlink::Handle, address: Address) -> Result<(), rtnetlink::Error> {
-    let mut request = handle.address().add(address.device, address.address, address.prefix);
+    let mut request = handle.address().add_ip(address.device, address.address, address.prefix);
     if address.address.is_ipv6() {
         // No duplicate address detection: the previous host may still have the address for a moment, and this host must
         // use it at once.
         let message = request.message_mut();
-        message.header.flags = AddressHeaderFlags::Nodad;
-        message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
+        message.header.flags = AddressHeaderFlags::NoDad;
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad));
     }
     request.execute().await
 }
 
 async fn remove(handle: rtnetlink::Handle, address: Address) -> Result<(), rtnetlink::Error> {
-    // Build the message from a request to add the address, which contains the same device and address.
-    let mut request = handle.address().add(address.device, address.address, address.prefix);
-    let message = request.message_mut().clone();
-    handle.address().del(message).execute().await
+    handle.address().del_ip(address.device, address.address, address.prefix).execute().await
 }
 
 #[async_trait]

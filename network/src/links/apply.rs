@@ -51,9 +51,9 @@ pub(super) async fn apply(netlink: &Netlink, actions: Vec<Action>) -> Applied {
                     }
                     Ok(())
                 }
-                Action::Remake { index, .. } => links.del(index).execute().await,
+                Action::Remake { index, .. } => links.del_ifindex(index).execute().await,
                 Action::OtherName { index, ref name } => {
-                    links.property_add(index).alt_ifname(&[name]).execute().await
+                    links.property_add_altname(index, [name]).execute().await
                 }
                 Action::Setting(_) => Ok(()),
             }
@@ -78,7 +78,7 @@ impl Applied {
 
 fn adding(action: &Action) -> LinkMessage {
     match *action {
-        Action::AddBridge { vni, mac, mtu } => LinkMessageBuilder::<LinkBridge>::new(&vni.bridge())
+        Action::AddBridge { vni, mac, mtu } => LinkMessageBuilder::<LinkBridge>::new(vni.bridge())
             .stp_state(BridgeStpState::Disabled)
             .forward_delay(0)
             .mcast_snooping(false)
@@ -86,7 +86,7 @@ fn adding(action: &Action) -> LinkMessage {
             .mtu(mtu)
             .build(),
         Action::AddTunnel { vni, local, below, bridge, mtu } => {
-            let tunnel = LinkMessageBuilder::<LinkVxlan>::new(&vni.tunnel())
+            let tunnel = LinkMessageBuilder::<LinkVxlan>::new(vni.tunnel())
                 .id(vni.get())
                 .dev(below)
                 .port(VXLAN_PORT)
@@ -98,7 +98,7 @@ fn adding(action: &Action) -> LinkMessage {
             tunnel.mtu(mtu).controller(bridge).build()
         }
         Action::AddVlan { vni, id, below, bridge, mtu } => {
-            LinkVlan::new(&vni.vlan_device(), below, id).mtu(mtu).controller(bridge).build()
+            LinkVlan::new(vni.vlan_device(), below, id).mtu(mtu).controller(bridge).build()
         }
         _ => unreachable!("it adds nothing"),
     }
@@ -111,11 +111,11 @@ fn changing(index: u32, change: &Change) -> LinkMessage {
             .mcast_snooping(false)
             .build();
     }
-    common(LinkUnspec::new_with_index(index), change).build()
+    common(LinkUnspec::new_with_ifindex(index), change).build()
 }
 
 fn bridge(index: u32) -> LinkMessageBuilder<LinkBridge> {
-    LinkMessageBuilder::<LinkBridge>::new_with_info_kind(InfoKind::Bridge).index(index)
+    LinkMessageBuilder::<LinkBridge>::new_with_info_kind(InfoKind::Bridge).ifindex(index)
 }
 
 fn common<T: std::fmt::Debug + Default>(

@@ -68,7 +68,7 @@ async fn work(queue: &Mutex<VecDeque<(u32, String)>>) -> Result<(), NetlinkError
             if device.name != name || !is_ours(device) || in_use {
                 continue;
             }
-            match netlink.handle.link().del(index).execute().await {
+            match netlink.handle.link().del_ifindex(index).execute().await {
                 Ok(()) => {
                     tracing::info!(device = name, "removed: this host does not need its network any more")
                 }

@@ -207,7 +207,7 @@ fn port(flags: &[InfoBridgePort]) -> Port {
     for flag in flags {
         match flag {
             InfoBridgePort::Learning(on) => port.learning = *on,
-            InfoBridgePort::NeighSupress(on) => port.neighbour_suppression = *on,
+            InfoBridgePort::NeighSuppress(on) => port.neighbour_suppression = *on,
             _ => {}
         }
     }

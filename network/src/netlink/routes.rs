@@ -4,10 +4,11 @@ use std::net::IpAddr;
 
 use futures::TryStreamExt as _;
 use rtnetlink::packet_route::route::{
-    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol,
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteNextHop, RouteNextHopAttribute,
+    RouteProtocol,
 };
 
-use super::{Netlink, NetlinkError};
+use super::{Netlink, NetlinkError, dump};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NextHop {
@@ -22,8 +23,8 @@ pub(crate) struct NextHop {
 impl Netlink {
     /// Sorted, IPv4 first.
     pub(crate) async fn next_hops(&self) -> Result<Vec<NextHop>, NetlinkError> {
-        let routes = self.handle.route().get(RouteMessage::default()).execute();
-        let mut hops: Vec<NextHop> = routes.map_ok(|route| next_hops(&route)).try_concat().await?;
+        let routes = || self.handle.route().dump().execute().map_ok(|route| next_hops(&route));
+        let mut hops = dump(routes).await?.concat();
         hops.sort_unstable();
         hops.dedup();
         Ok(hops)
@@ -35,12 +36,16 @@ fn next_hops(route: &RouteMessage) -> Vec<NextHop> {
         RouteAttribute::Priority(metric) => Some(*metric),
         _ => None,
     });
-    let hop = |device: u32, attributes: &[RouteAttribute]| {
-        let address = attributes.iter().find_map(|attribute| match attribute {
-            RouteAttribute::Gateway(RouteAddress::Inet(address)) => Some(IpAddr::V4(*address)),
-            RouteAttribute::Gateway(RouteAddress::Inet6(address)) => Some(IpAddr::V6(*address)),
-            _ => None,
-        })?;
+    let gateway = route.attributes.iter().find_map(|attribute| match attribute {
+        RouteAttribute::Gateway(gateway) => Some(gateway),
+        _ => None,
+    });
+    let hop = |device: u32, gateway: Option<&RouteAddress>| {
+        let address = match gateway? {
+            RouteAddress::Inet(address) => IpAddr::V4(*address),
+            RouteAddress::Inet6(address) => IpAddr::V6(*address),
+            _ => return None,
+        };
         (route.header.table == RouteHeader::RT_TABLE_MAIN).then_some(NextHop {
             address,
             device,
@@ -52,12 +57,19 @@ fn next_hops(route: &RouteMessage) -> Vec<NextHop> {
     let mut hops = Vec::new();
     for attribute in &route.attributes {
         match attribute {
-            RouteAttribute::Oif(device) => hops.extend(hop(*device, &route.attributes)),
+            RouteAttribute::Oif(device) => hops.extend(hop(*device, gateway)),
             RouteAttribute::MultiPath(paths) => {
-                hops.extend(paths.iter().filter_map(|path| hop(path.interface_index, &path.attributes)))
+                hops.extend(paths.iter().filter_map(|path| hop(path.interface_index, gateway_of(path))))
             }
             _ => {}
         }
     }
     hops
+}
+
+fn gateway_of(path: &RouteNextHop) -> Option<&RouteAddress> {
+    path.attributes.iter().find_map(|attribute| match attribute {
+        RouteNextHopAttribute::Gateway(gateway) => Some(gateway),
+        _ => None,
+    })
 }

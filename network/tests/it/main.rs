@@ -7,4 +7,5 @@ mod gateway;
 mod lab;
 mod links;
 mod moves;
+mod netlink;
 mod releases;

@@ -166,7 +166,7 @@ fn split(mut changes: Allocation, parent_size: u64) -> (Vec<Range<u64>>, Vec<u8>
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

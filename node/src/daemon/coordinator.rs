@@ -250,13 +250,10 @@ impl CoordinatorPart {
         let store = self.core().store();
         let next = any_next_leader(store, &self.core().world());
         let (Some(next), true) = (next, self.core().leading().is_some()) else { return };
-        let mut leading = self.core().leadership();
-        if let Err(error) = store.transfer_leadership(next).await {
-            tracing::warn!(%error, "could not transfer the leadership");
-            return;
-        }
-        if tokio::time::timeout(HAND_OVER, leading.wait_for(Option::is_none)).await.is_err() {
-            tracing::warn!("no other coordinator took over the leadership in time");
+        match tokio::time::timeout(HAND_OVER, store.hand_over(next)).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "could not transfer the leadership"),
+            Err(_) => tracing::warn!("no other coordinator took over the leadership in time"),
         }
     }
 

@@ -79,7 +79,7 @@ impl Gauges {
 /// The library writes OpenMetrics. In the format of `text/plain`, a counter is described under its whole name.
 fn classic(text: &str) -> String {
     let mut text = text.trim_end_matches("# EOF\n").to_owned();
-    let counters = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"));
+    let counters = text.lines().filter_map(|line| line.strip_circumfix("# TYPE ", " counter"));
     for name in counters.map(str::to_owned).collect::<Vec<_>>() {
         for head in ["# HELP", "# TYPE"] {
             text = text.replacen(&format!("{head} {name} "), &format!("{head} {name}_total "), 1);

@@ -158,8 +158,7 @@ async fn bench(image: &str, load: Load, count: u64) -> anyhow::Result<f64> {
     }
     let output = cmd.arg(image).run(RUN_TIMEOUT).await?;
     let text = output.stdout_text();
-    let seconds =
-        text.lines().find_map(|line| line.strip_prefix("Run completed in ")?.strip_suffix(" seconds."));
+    let seconds = text.lines().find_map(|line| line.strip_circumfix("Run completed in ", " seconds."));
     seconds
         .and_then(|seconds| seconds.parse().ok())
         .with_context(|| format!("qemu-img bench has printed {text:?}"))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aes::cipher::block_padding::NoPadding;
-use aes::cipher::{BlockDecryptMut as _, BlockEncryptMut as _, KeyIvInit as _};
+use aes::cipher::{BlockModeDecrypt as _, BlockModeEncrypt as _, KeyIvInit as _};
 use pvc_coordinator::core::power::{Power, PowerError, PowerState};
 use pvc_model::bmc::BmcAdapter;
 use ring::hmac;
@@ -89,7 +89,7 @@ impl Bmc {
         let mut request = body[16..].to_vec();
         cbc::Decryptor::<aes::Aes128>::new_from_slices(&secret[..16], &body[..16])
             .ok()?
-            .decrypt_padded_mut::<NoPadding>(&mut request)
+            .decrypt_padded::<NoPadding>(&mut request)
             .ok()?;
         let mut message = self.command(&request[..request.len() - 1 - usize::from(*request.last()?)]);
         let padding = 15 - (message.len() % 16) as u8;
@@ -97,7 +97,7 @@ impl Bmc {
         let length = message.len();
         cbc::Encryptor::<aes::Aes128>::new_from_slices(&secret[..16], &RANDOM)
             .ok()?
-            .encrypt_padded_mut::<NoPadding>(&mut message, length)
+            .encrypt_padded::<NoPadding>(&mut message, length)
             .ok()?;
         self.sequence += 1;
         let head = [

@@ -102,10 +102,13 @@ pub fn check_yaml(text: &str, duplicates: DuplicateKeys) -> Result<(), YamlError
         let (event, span) = event.map_err(|scan| error(scan.marker(), scan.info()))?;
         let is_node = matches!(
             event,
-            Event::Scalar(..) | Event::Alias(_) | Event::SequenceStart(..) | Event::MappingStart(..)
+            Event::Scalar { .. }
+                | Event::Alias { .. }
+                | Event::SequenceStart { .. }
+                | Event::MappingStart { .. }
         );
         if let Some((keys, is_key)) = open.last_mut().and_then(Option::as_mut).filter(|_| is_node) {
-            if let Event::Scalar(key, ..) = &event
+            if let Event::Scalar { value: key, .. } = &event
                 && *is_key
                 && duplicates == DuplicateKeys::Refuse
                 && key != "<<"
@@ -116,13 +119,13 @@ pub fn check_yaml(text: &str, duplicates: DuplicateKeys) -> Result<(), YamlError
             *is_key = !*is_key;
         }
         match event {
-            Event::DocumentStart(..) if documents > 0 => {
+            Event::DocumentStart { .. } if documents > 0 => {
                 return Err(error(&span.start, "a second YAML document begins here".to_owned()));
             }
-            Event::DocumentStart(..) => documents += 1,
-            Event::MappingStart(..) => open.push(Some((BTreeSet::new(), true))),
-            Event::SequenceStart(..) => open.push(None),
-            Event::MappingEnd | Event::SequenceEnd => drop(open.pop()),
+            Event::DocumentStart { .. } => documents += 1,
+            Event::MappingStart { .. } => open.push(Some((BTreeSet::new(), true))),
+            Event::SequenceStart { .. } => open.push(None),
+            Event::MappingEnd { .. } | Event::SequenceEnd { .. } => drop(open.pop()),
             _ => {}
         }
     }

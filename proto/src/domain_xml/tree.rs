@@ -1,10 +1,22 @@
 //! An XML document as a tree. It also keeps the parts that PVC does not know.
 
 use std::borrow::Cow;
+use std::error::Error as _;
 
 use quick_xml::Reader;
 use quick_xml::Writer;
 use quick_xml::events::{BytesStart, BytesText, Event};
+
+/// Shows the cause. quick-xml's own message only says "ill-formed XML".
+#[derive(Debug, thiserror::Error)]
+#[error("{}", self.0.source().unwrap_or(&self.0))]
+pub struct ParseError(quick_xml::Error);
+
+impl From<quick_xml::Error> for ParseError {
+    fn from(error: quick_xml::Error) -> Self {
+        ParseError(error)
+    }
+}
 
 #[derive(Clone, Debug)]
 pub enum Node {
@@ -171,7 +183,7 @@ pub fn text_of(root: &Element) -> std::io::Result<String> {
 }
 
 /// Returns the root element. Everything outside it is dropped.
-pub fn parse(text: &str) -> Result<Element, quick_xml::Error> {
+pub fn parse(text: &str) -> Result<Element, ParseError> {
     let mut reader = Reader::from_str(text);
     let mut open: Vec<Element> = Vec::new();
     let (mut line, mut counted) = (1, 0);
@@ -204,10 +216,10 @@ pub fn parse(text: &str) -> Result<Element, quick_xml::Error> {
     }
 }
 
-fn begin(start: &BytesStart<'_>, line: usize) -> Result<Element, quick_xml::Error> {
+fn begin(start: &BytesStart<'_>, line: usize) -> Result<Element, ParseError> {
     let mut element = Element { line, ..Element::new(start.name().as_ref()) };
     for attribute in start.attributes() {
-        let attribute = attribute?;
+        let attribute = attribute.map_err(quick_xml::Error::from)?;
         let value: Cow<'_, str> = attribute.normalized_value(quick_xml::XmlVersion::Explicit1_0)?;
         element.attributes.push((attribute.key.as_ref().to_owned(), value.into_owned()));
     }

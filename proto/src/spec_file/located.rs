@@ -201,6 +201,14 @@ impl<'de> Visitor<'de> for AnyVisitor {
         Ok(u64::try_from(value).map_or(Value::Signed(value), Value::Unsigned))
     }
 
+    fn visit_u128<E>(self, value: u128) -> Result<Value, E> {
+        Ok(Value::Float(value as f64))
+    }
+
+    fn visit_i128<E>(self, value: i128) -> Result<Value, E> {
+        Ok(Value::Float(value as f64))
+    }
+
     fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
         Ok(Value::Float(value))
     }
@@ -240,5 +248,12 @@ mod tests {
         );
         let several = read("a: 1\n---\na: 2\n").err().map(|error| error.detail);
         assert_eq!(several.as_deref(), Some("multiple YAML documents detected"));
+    }
+
+    #[test]
+    fn a_number_of_any_length_can_be_text() {
+        for typed in ["89490200001234567890", "-89490200001234567890", &"9".repeat(60)] {
+            assert_eq!(read(typed).unwrap().text(), Some(typed));
+        }
     }
 }

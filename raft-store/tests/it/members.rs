@@ -215,6 +215,38 @@ async fn a_leader_with_a_hung_disk_and_one_follower_is_stalled() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_follower_with_a_hung_disk_is_no_part_of_a_live_quorum() {
+    let cluster = Cluster::of(3).await;
+    cluster.settle().await;
+    let (leader, term) = cluster.leader().await;
+    let hung = leader.options().me.id % 3 + 1;
+    let healthy = hung % 3 + 1;
+    cluster.disks[&hung].set_sync_delay(Duration::from_secs(60));
+    leader.propose(term, vec![put("a", "1")], 1_000_000).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(leader.status().borrow().successor(|id| id == hung), None);
+    assert_eq!(
+        leader.remove(healthy).await,
+        Err(MembersError::WouldLoseQuorum { id: healthy, alive: 1, voters: 2 })
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leadership_is_handed_over_to_a_voter_that_has_to_catch_up() {
+    let cluster = Cluster::of(3).await;
+    cluster.settle().await;
+    let (leader, term) = cluster.leader().await;
+    let own = leader.options().me.id;
+    let slow = own % 3 + 1;
+    cluster.disks[&slow].set_sync_delay(Duration::from_millis(600));
+    leader.propose(term, vec![put("a", "1")], 1_000_000).await.unwrap();
+    cluster.disks[&slow].set_sync_delay(Duration::ZERO);
+    let next = tokio::time::timeout(Duration::from_secs(3), leader.hand_over(slow)).await.unwrap().unwrap();
+    assert_ne!(next, own);
+    assert_eq!(cluster.leader().await.0.options().me.id, next);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_voter_that_lost_its_disk_is_told_from_one_that_kept_it() {
     let mut cluster = Cluster::of(3).await;
     cluster.settle().await;

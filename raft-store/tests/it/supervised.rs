@@ -80,7 +80,7 @@ async fn tell_leaders(running: Running) {
 }
 
 async fn write(running: Running, writer: u64) {
-    for count in 0.. {
+    for count in 0..u64::MAX {
         let id = format!("{writer}-{count}");
         let transaction = Transaction {
             puts: vec![(key(&format!("w{writer}-{}", count % 50)), Bytes::from(vec![b'x'; 700]))],

@@ -42,7 +42,7 @@ const pieceAt = async (file: Blob, offset: number) =>
   new Uint8Array(await file.slice(offset, offset + PIECE).arrayBuffer());
 
 async function checksum(file: Blob): Promise<string> {
-  const hash = (await import('@noble/hashes/blake3')).blake3.create({});
+  const hash = (await import('@noble/hashes/blake3.js')).blake3.create({});
   for (let offset = 0; offset < file.size; offset += PIECE) hash.update(await pieceAt(file, offset));
   return [...hash.digest()].map((byte) => byte.toString(16).padStart(2, '0')).join('');
 }
@@ -55,7 +55,7 @@ export async function restoreBackup({
 }: Context): Promise<RestoreClusterResponse> {
   if (!file?.size) throw new Error('The file is empty');
   const backup = await checksum(file);
-  for (let offset = 0; ; ) {
+  for (let offset = 0; ;) {
     const last = offset + PIECE >= file.size;
     progress(last ? 'Checking and restoring…' : `${bytes(offset)} of ${bytes(file.size)}`);
     const request = { backup, offset: String(offset), data: toBase64(await pieceAt(file, offset)), last };

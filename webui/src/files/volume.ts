@@ -33,7 +33,7 @@ async function checksumTo(file: Blob, known: Checksum, end: number): Promise<Che
 /** Sends the file that a new volume waits for. `crc32`: what it had when it was exported. */
 export async function send(name: string, uid: string | undefined, file: Blob, context: Context, crc32?: string) {
   const { progress, signal } = context;
-  for (let sent = EMPTY, failures = 0; sent.bytes < file.size; ) {
+  for (let sent = EMPTY, failures = 0; sent.bytes < file.size;) {
     const { sum, content } = await pieceOf(file, sent);
     const last = sum.bytes === file.size;
     if (last && crc32 && crc32 !== hex(sum))

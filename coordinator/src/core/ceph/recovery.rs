@@ -58,7 +58,7 @@ impl Ceph<'_> {
         let all: BTreeMap<String, String> =
             self.ask(json!({"prefix": "config-key dump", "key": DISK_KEYS})).await?;
         let by_uuid = |(name, key): (String, String)| {
-            Some((name.strip_prefix(DISK_KEYS)?.strip_suffix("/luks")?.to_owned(), Secret::new(key)))
+            Some((name.strip_circumfix(DISK_KEYS, "/luks")?.to_owned(), Secret::new(key)))
         };
         Ok(all.into_iter().filter_map(by_uuid).collect())
     }

@@ -116,7 +116,7 @@ fn affected(entries: Vec<&str>, stored: Option<&Fault>) -> BTreeSet<String> {
 }
 
 fn count_of_others(entry: &str) -> Option<usize> {
-    entry.strip_prefix("and ")?.strip_suffix(" more")?.parse().ok()
+    entry.strip_circumfix("and ", " more")?.parse().ok()
 }
 
 fn cluster_faults(world: &World) -> [Option<Command>; 3] {

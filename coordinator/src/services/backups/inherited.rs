@@ -194,7 +194,7 @@ fn count_expiring(mut times: Vec<Timestamp>, keep: Keep, zone: &TimeZone) -> usi
     times.sort_by_key(|time| Reverse(*time));
     let local = |time: &Timestamp| {
         let time = jiff::Timestamp::from_millisecond(i64::try_from(time.0).unwrap_or(0));
-        time.unwrap_or_default().to_zoned(zone.clone())
+        time.unwrap_or_default().to_zoned_datetime(zone.clone())
     };
     let times = Vec::from_iter(times.iter().map(local));
     times.len() - keep.kept(&times, |time, format| time.strftime(format).to_string()).len()

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tonic::Status;
 
 use super::client::{Client, unusable};
-use super::failed;
+use super::{failed, signatures};
 
 const NAME_CLAIMS: [&str; 3] = ["preferred_username", "email", "sub"];
 
@@ -105,6 +105,7 @@ fn claim<'c>(claims: &'c Value, name: &str) -> &'c Value {
 }
 
 fn verified(spec: &ProviderSpec, keys: &Value, token: &str, nonce: &str) -> Result<Value, String> {
+    signatures::install();
     let header = decode_header(token).map_err(|_| "has an unknown form or algorithm".to_owned())?;
     let mut validation = Validation::new(header.alg);
     validation.set_issuer(&[&spec.issuer]);
@@ -142,7 +143,7 @@ fn verified(spec: &ProviderSpec, keys: &Value, token: &str, nonce: &str) -> Resu
 mod tests {
     use base64::Engine as _;
     use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-    use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
+    use ring::hmac;
     use ring::signature::{Ed25519KeyPair, KeyPair as _};
     use serde_json::json;
 
@@ -172,12 +173,18 @@ mod tests {
         assert!(!admits(&by_user, &unmarked, &json!({"email": "eve@example.org", "email_verified": true})));
     }
 
+    fn token<S: AsRef<[u8]>>(claims: &Value, algorithm: &str, sign: impl Fn(&[u8]) -> S) -> String {
+        let header = URL_SAFE_NO_PAD.encode(json!({"alg": algorithm}).to_string());
+        let message = format!("{header}.{}", URL_SAFE_NO_PAD.encode(claims.to_string()));
+        format!("{message}.{}", URL_SAFE_NO_PAD.encode(sign(message.as_bytes())))
+    }
+
     #[test]
     fn only_the_providers_token_for_this_sign_in_counts() {
-        let [own, other] =
-            [(); 2].map(|()| Ed25519KeyPair::generate_pkcs8(&ring::rand::SystemRandom::new()).unwrap());
-        let public = Ed25519KeyPair::from_pkcs8(own.as_ref()).unwrap().public_key().as_ref().to_vec();
-        let x = URL_SAFE_NO_PAD.encode(&public);
+        let own = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap();
+        let other = Ed25519KeyPair::from_seed_unchecked(&[2; 32]).unwrap();
+        let shared = hmac::Key::new(hmac::HMAC_SHA256, own.public_key().as_ref());
+        let x = URL_SAFE_NO_PAD.encode(own.public_key());
         let keys = json!({"keys": [{"kty": "new"}, {"kty": "oct", "k": x}, {"kty": "OKP", "crv": "Ed25519", "x": x}]});
         let spec = ProviderSpec {
             issuer: "https://id".into(),
@@ -187,12 +194,11 @@ mod tests {
         };
         let good =
             json!({"iss": "https://id", "aud": ["pvc", "api"], "sub": "1", "nonce": "n", "exp": u32::MAX});
-        let counts = |claims: &Value, algorithm, key| {
-            verified(&spec, &keys, &encode(&Header::new(algorithm), claims, &key).unwrap(), "n").is_ok()
-        };
-        assert!(counts(&good, Algorithm::EdDSA, EncodingKey::from_ed_der(own.as_ref())));
-        assert!(!counts(&good, Algorithm::EdDSA, EncodingKey::from_ed_der(other.as_ref())));
-        assert!(!counts(&good, Algorithm::HS256, EncodingKey::from_secret(&public)));
+        let counts = |token: String| verified(&spec, &keys, &token, "n").is_ok();
+        assert!(counts(token(&good, "EdDSA", |message| own.sign(message))));
+        assert!(!counts(token(&good, "EdDSA", |message| other.sign(message))));
+        assert!(!counts(token(&good, "HS256", |message| hmac::sign(&shared, message))));
+        assert!(!counts(token(&good, "none", |_| [])));
         let wrong = json!([
             ["iss", "https://other"],
             ["aud", "api"],
@@ -206,7 +212,7 @@ mod tests {
         for change in wrong.as_array().unwrap() {
             let mut claims = good.clone();
             claims[change[0].as_str().unwrap()] = change[1].clone();
-            assert!(!counts(&claims, Algorithm::EdDSA, EncodingKey::from_ed_der(own.as_ref())), "{change}");
+            assert!(!counts(token(&claims, "EdDSA", |message| own.sign(message))), "{change}");
         }
     }
 }

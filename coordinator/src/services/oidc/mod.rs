@@ -4,6 +4,7 @@
 
 mod claims;
 mod client;
+mod signatures;
 
 use std::sync::Arc;
 

@@ -122,7 +122,7 @@ pub(in crate::command) fn request_all(
     let id = draft.context.draw_uid();
     let (time, author) = (draft.context.now, draft.context.actor.clone());
     let label = SnapshotLabel { time, author, description: request.description.to_owned() };
-    let label = Some(label).filter(|_| draft.world.level() >= feature::VM_SNAPSHOTS);
+    let label = (draft.world.level() >= feature::VM_SNAPSHOTS).then_some(label);
     if !request.description.is_empty() {
         let subject = format!("snapshot/{}", request.snapshot);
         feature::refuse_below(&draft.world, feature::VM_SNAPSHOTS, &subject, "a description")?;

@@ -59,7 +59,7 @@ fn address_of(device: &Element) -> Option<PciAddress> {
     let address = device.find("address").filter(|address| address.attribute("type") == Some("pci"))?;
     let number = |key| u8::from_str_radix(address.attribute(key)?.strip_prefix("0x")?, 16).ok();
     let is_alone = number("function") == Some(0) && address.attribute("multifunction").is_none();
-    Some(PciAddress { bus: number("bus")?, slot: number("slot")? }).filter(|_| is_alone)
+    is_alone.then_some(PciAddress { bus: number("bus")?, slot: number("slot")? })
 }
 
 /// The device's key in `VmSpec::pci_addresses`. Root ports have none: their places follow from their order.

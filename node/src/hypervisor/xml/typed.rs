@@ -46,7 +46,7 @@ pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
     firmware::own(&mut domain, guest);
     pci::pin_others(&mut domain, &guest.spec);
     machine::set_generation_id(&mut domain, guest);
-    let mut writer = Writer::new_with_indent(Vec::new(), b' ', 2);
+    let mut writer = Writer::new_with_indent(Vec::new(), ' ', 2);
     domain.write(&mut writer)?;
     Ok(String::from_utf8_lossy(&writer.into_inner()).into_owned())
 }

@@ -36,8 +36,10 @@ fn refusal(image: &str, detail: impl Into<String>) -> StorageError {
 }
 
 fn label(snapshot: &SnapshotInfo) -> Option<SnapshotLabel> {
-    let time =
-        DateTime::strptime("%a %b %e %T %Y", &snapshot.timestamp).ok()?.to_zoned(TimeZone::system()).ok()?;
+    let time = DateTime::strptime("%a %b %e %T %Y", &snapshot.timestamp)
+        .ok()?
+        .to_zoned_datetime(TimeZone::system())
+        .ok()?;
     let time = Timestamp(time.timestamp().as_millisecond().try_into().ok()?);
     Some(SnapshotLabel { time, author: String::new(), description: String::new() })
 }

@@ -77,8 +77,10 @@ pub async fn list(path: &Path, export: &str, wanted: Extents<'_>) -> io::Result<
         if header != (REPLY_MAGIC, REPLY_DONE, REPLY_BLOCK_STATUS) {
             return Err(io::Error::other("the server does not list the extents"));
         }
-        for mut extent in extents.get(4..).unwrap_or_default().chunks_exact(8) {
-            let (length, flags) = (u64::from(extent.get_u32()), extent.get_u32());
+        let mut extents = extents.get(4..).unwrap_or_default();
+        while extents.len() >= 8 {
+            let length = u64::from(extents.get_u32());
+            let flags = extents.get_u32();
             if is_wanted(flags) {
                 found.mark(offset, length);
             }

@@ -84,7 +84,7 @@ impl Members {
     }
 
     async fn write_for_ever(&self, writer: u64) {
-        for count in 0.. {
+        for count in 0..u64::MAX {
             let id = format!("{writer}-{count}");
             let mut value = format!("{count:08}").into_bytes();
             value.resize(700, b'x');
