@@ -153,7 +153,8 @@ $(PVC_WEED) $(PVC_TOFU):
 
 .PHONY: lint lint-built check test test-phases test-computing-lane test-waiting-lane test-long test-release test-store-validated fuzz
 # Nothing in a lane must inherit --jobs: cargo would share the two jobs, and a test builds the packages with make.
-NEXTEST := env -u MAKEFLAGS $(AS_USER) $(CARGO) nextest
+NO_JOBS := env -u MAKEFLAGS -u MFLAGS
+NEXTEST := $(NO_JOBS) $(AS_USER) $(CARGO) nextest
 # $(call nextest,PROFILE[,RUNNER]). The profiles are in .config/nextest.toml.
 nextest = $(NEXTEST) run --locked --workspace --profile $(1) $(if $(K),--no-tests pass '$(K)') \
 	$(if $(2),--config 'target."cfg(unix)".runner = "$(strip $(2))"')
@@ -161,8 +162,8 @@ nextest = $(NEXTEST) run --locked --workspace --profile $(1) $(if $(K),--no-test
 SUDO_RUNNER := $(if $(AS_ROOT)$(SUDO_UID),sudo -E)
 # The store's tests need a real fsync, and Debian 13 has /tmp in memory.
 ON_DISK := $(SUDO_RUNNER) env TMPDIR=/var/tmp
-PYTEST := env -u MAKEFLAGS $(if $(AS_ROOT),sudo -E env "PATH=$(PATH):/usr/sbin:/sbin") $(PYTHON) -m pytest
-SERIAL_MAKE := env -u MAKEFLAGS $(MAKE)
+PYTEST := $(NO_JOBS) $(if $(AS_ROOT),sudo -E env "PATH=$(PATH):/usr/sbin:/sbin") $(PYTHON) -m pytest
+SERIAL_MAKE := $(NO_JOBS) $(MAKE)
 PHASES := $(TARGET)/phases.txt
 JUNIT := $(TARGET)/pytest.xml $(patsubst %,target/nextest/%/junit.xml,pure system timing)
 phase = /usr/bin/time --quiet --append --output $(PHASES) --format '$(1) %e %U %S %x'

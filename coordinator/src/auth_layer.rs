@@ -175,7 +175,8 @@ impl AuthLayer {
         parts.headers.remove(header::AUTHORIZATION);
         parts.headers.remove(CALLER_ADDRESS);
         let as_header = |text: &str| {
-            HeaderValue::from_str(text).map_err(|_| status::internal("an identity that is no header"))
+            HeaderValue::from_bytes(text.as_bytes())
+                .map_err(|_| status::internal("an identity that is no header"))
         };
         // A user is named by the session, so that the leader can check that it has not ended.
         let token = caller.token(&shared.core.world()).map(|token| format!("token/{}", token.meta.name));

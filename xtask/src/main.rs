@@ -16,6 +16,8 @@ mod released;
 use std::path::{Path, PathBuf};
 
 use clap::{Parser, Subcommand};
+#[cfg(test)]
+use workspace_hack as _;
 
 #[derive(Parser)]
 #[command(name = "xtask", about = "Chores of the repo")]

@@ -64,7 +64,7 @@ fn only_a_node_is_called_what_any_node_is_called() {
 #[test]
 fn a_request_cannot_choose_its_own_name() {
     let ca = ca("c1");
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut greedy = rcgen::CertificateParams::default();
     greedy.subject_alt_names = vec![rcgen::SanType::URI("pvc://c1/admin/root".try_into().unwrap())];
     greedy.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

@@ -155,9 +155,15 @@ fn many_nodes_are_counted_and_not_named() {
     );
 }
 
+/// Of this thread. The clock's time would depend on the tests beside it.
+fn cpu_time() -> std::time::Duration {
+    let figures = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+    let nanoseconds = figures.split(' ').next().unwrap();
+    std::time::Duration::from_nanos(nanoseconds.parse().unwrap())
+}
+
 /// A plan needs one pass over the VMs. One pass for each VM would take minutes.
 #[test]
-#[allow(clippy::disallowed_methods, reason = "how long it really takes; this room has no other clock")]
 fn ten_thousand_vms_are_planned_at_once() {
     let mut cluster = String::new();
     for node in 0..200 {
@@ -166,9 +172,9 @@ fn ten_thousand_vms_are_planned_at_once() {
     }
     let world = fixture::world(cluster.trim_end_matches("| "));
     let half: Vec<Name> = world.nodes.keys().take(100).cloned().collect();
-    let began = std::time::Instant::now();
+    let before = cpu_time();
     let plan = recover_from(&world, &half);
-    let took = began.elapsed();
+    let took = cpu_time() - before;
     assert_eq!((plan.moves.len(), plan.waiting.len()), (1_200, 3_800));
     assert!(took.as_secs() < 30, "a plan took {took:?}");
 }

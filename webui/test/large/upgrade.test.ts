@@ -20,8 +20,10 @@ test('upgrades', async (context) => {
     return removed;
   });
   const lines = createInterface(lab.stdout)[Symbol.asyncIterator]();
+  const first = await lines.next();
+  assert.ok(first.value, 'the hosts did not start');
   const { link, pid, folder, enter }: { link: string; pid: number; folder: string; enter: string[] } = JSON.parse(
-    (await lines.next()).value,
+    first.value,
   );
   const tab = await Tab.open(context, await launchBeside(pid, folder));
   const ends = (phase: string, versions: RegExp) =>

@@ -125,7 +125,7 @@ impl Webhook {
         let is_header = |header: &String| {
             let Some((name, value)) = header.split_once(':') else { return false };
             HeaderName::try_from(name).is_ok_and(|name| !OWN_HEADERS.contains(&name.as_str()))
-                && HeaderValue::try_from(value).is_ok()
+                && HeaderValue::from_bytes(value.as_bytes()).is_ok()
                 && header.len() <= LINE_BYTES_MAX
         };
         at.field("headers").at_most(self.headers.len(), HEADERS_MAX, "headers")?;

@@ -29,7 +29,8 @@ fn exchange(request: &OutsideRequest) -> Result<OutsideAnswer, ureq::Error> {
     let method = if request.body.is_some() { "POST" } else { "GET" };
     let mut head = ureq::http::Request::builder().method(method).uri(&request.url);
     for (name, value) in request.headers.iter().filter_map(|header| header.split_once(':')) {
-        head = head.header(name, value.trim());
+        // As text, only ASCII would be accepted.
+        head = head.header(name, value.trim().as_bytes());
     }
     if let Some((user, password)) = &request.login {
         head =
@@ -76,6 +77,23 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
+
+    #[test]
+    fn a_header_may_have_letters_outside_ascii() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let server = std::thread::spawn(move || {
+            let mut stream = listener.accept().unwrap().0;
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+            stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+            head
+        });
+        let headers = vec!["Title: Störung".to_owned()];
+        send(&OutsideRequest { url, headers, ..OutsideRequest::default() }).unwrap();
+        let head = server.join().unwrap();
+        assert!(head.contains(&"title: Störung".to_owned()), "{head:?}");
+    }
 
     #[test]
     fn the_status_counts_whatever_becomes_of_the_body() {
