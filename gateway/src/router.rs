@@ -139,18 +139,18 @@ pub fn build(gateway: Gateway) -> Router {
         .fallback(method_or_page)
         .method_not_allowed_fallback(no_such_method)
         .layer(CompressionLayer::new().quality(CompressionLevel::Precise(3)).compress_when(worthwhile))
-        .layer(middleware::map_request(accept_identity_for_writes))
+        .layer(middleware::map_request(always_accept_identity))
         .layer(middleware::from_fn_with_state(gateway.metrics.clone(), note_access))
         .with_state(gateway)
 }
 
-/// The compression layer would carry out a write that refuses all our encodings, and then answer 406.
-async fn accept_identity_for_writes(mut request: Request) -> Request {
+/// The compression layer would carry out a request that refuses all our encodings, and then answer 406.
+async fn always_accept_identity(mut request: Request) -> Request {
     let may_refuse = |value: &HeaderValue| {
         let codings = value.to_str().unwrap_or_default().to_ascii_lowercase();
-        codings.contains("identity") || codings.contains('*')
+        (codings.contains("identity") || codings.contains('*')) && codings.contains("q=0")
     };
-    if request.headers().get_all(ACCEPT_ENCODING).iter().any(may_refuse) && !request.method().is_safe() {
+    if request.headers().get_all(ACCEPT_ENCODING).iter().any(may_refuse) {
         request.headers_mut().remove(ACCEPT_ENCODING);
     }
     request

@@ -15,7 +15,7 @@ use crate::codec::decode;
 use crate::member::{Member, MemberId, MemberNode};
 use crate::raft::{LogId, Membership, TypeConfig};
 use crate::rpc::{HelloProto, RpcKind, TransportError};
-use crate::status::{Role, Status, instant};
+use crate::status::{MemberStatus, Role, Status, instant};
 use crate::store::{Inner, Store};
 
 /// A learner may be promoted if it is at most this many entries behind.
@@ -168,11 +168,16 @@ impl Store {
             let term = self.leading()?.current_term;
             self.transfer_leadership(to).await?;
             let is_over = |now: &Status| now.role == Role::Stopped || now.term > term && now.leader.is_some();
-            let status = statuses.wait_for(is_over).await.map_err(|_| MembersError::Stopped)?;
+            let status = statuses.wait_for(is_over).await.map_err(|_| MembersError::Stopped)?.clone();
             let leader = status.leader.as_ref().ok_or(MembersError::Stopped)?;
             if leader.id != status.id {
                 return Ok(leader.id);
             }
+            // The cluster takes no writes during a transfer, so the next one starts only when it can succeed.
+            let has_caught_up =
+                |known: &MemberStatus| known.member.id == to && known.matched >= Some(status.last_log);
+            let is_ready = |now: &Status| now.role != Role::Leader || now.members.iter().any(has_caught_up);
+            statuses.wait_for(is_ready).await.map_err(|_| MembersError::Stopped)?;
         }
     }
 

@@ -11,6 +11,7 @@ mod routes;
 use std::future::ready;
 use std::io;
 use std::os::unix::net::UnixDatagram;
+use std::sync::Once;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, TryStreamExt, stream};
@@ -117,7 +118,13 @@ where
 
 /// An entry that can't be decoded, such as a device whose alias is not UTF-8, must not hide the others.
 fn is_malformed<T>(entry: &Result<T, rtnetlink::Error>) -> bool {
-    matches!(entry, Err(rtnetlink::Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage { .. })))
+    let Err(rtnetlink::Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage { error, .. })) = entry
+    else {
+        return false;
+    };
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| tracing::warn!(%error, "ignoring a device, address or route that can't be decoded"));
+    true
 }
 
 /// The socket is busy until the rest of an interrupted dump has arrived.

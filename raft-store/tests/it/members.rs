@@ -236,14 +236,15 @@ async fn the_leadership_is_handed_over_to_a_voter_that_has_to_catch_up() {
     let cluster = Cluster::of(3).await;
     cluster.settle().await;
     let (leader, term) = cluster.leader().await;
-    let own = leader.options().me.id;
-    let slow = own % 3 + 1;
-    cluster.disks[&slow].set_sync_delay(Duration::from_millis(600));
+    let slow = leader.options().me.id % 3 + 1;
+    cluster.disks[&slow].set_sync_delay(Duration::from_secs(1));
     leader.propose(term, vec![put("a", "1")], 1_000_000).await.unwrap();
+    leader.propose(term, vec![put("a", "2")], 1_000_000).await.unwrap();
+    // This one would win the election otherwise.
+    cluster.crash(slow % 3 + 1).await;
     cluster.disks[&slow].set_sync_delay(Duration::ZERO);
-    let next = tokio::time::timeout(Duration::from_secs(3), leader.hand_over(slow)).await.unwrap().unwrap();
-    assert_ne!(next, own);
-    assert_eq!(cluster.leader().await.0.options().me.id, next);
+    assert_eq!(tokio::time::timeout(Duration::from_secs(3), leader.hand_over(slow)).await, Ok(Ok(slow)));
+    assert_eq!(cluster.leader().await.1, term + 2, "one transfer has expired, and the next has succeeded");
 }
 
 #[tokio::test(start_paused = true)]
