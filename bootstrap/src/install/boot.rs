@@ -11,6 +11,7 @@ use ipnet::{IpNet, ip_mask_to_prefix};
 use pvc_client::coordinator_address;
 use pvc_identity::CaPin;
 use pvc_model::vm::Mac;
+use pvc_proto::convert::parse_subnet;
 
 /// The settings of the boot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +90,7 @@ fn network(value: &str) -> Result<IpNet, String> {
         let (address, mask) = value.split_once('/')?;
         IpNet::new(address.parse().ok()?, ip_mask_to_prefix(mask.parse().ok()?).ok()?).ok()
     };
-    let read = value.parse().ok().or_else(|| mask(value));
+    let read = parse_subnet(value).ok().or_else(|| mask(value));
     read.ok_or_else(|| "it must be an address with the length of its prefix, as in 10.0.0.50/24".to_owned())
 }
 

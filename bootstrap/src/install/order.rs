@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use pvc_model::Name;
 use pvc_model::enrollment::{find_disk, named_disks};
+use pvc_proto::convert::parse_subnet;
 use pvc_proto::v1::InstallOrder;
 
 use super::disk::Disk;
@@ -27,7 +28,7 @@ pub fn future(order: &InstallOrder, present: IpNet) -> Result<Future, String> {
     if wanted.is_empty() {
         return Ok(Future { node, address: present });
     }
-    let address = wanted.parse::<IpNet>().ok().or_else(|| {
+    let address = parse_subnet::<IpNet>(wanted).ok().or_else(|| {
         let address: IpAddr = wanted.parse().ok()?;
         IpNet::new(address, present.prefix_len()).ok()
     });

@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use pvc_model::command::NetworkCommand;
 use pvc_model::network::{DhcpRange, LEASE_SECONDS_DEFAULT, Managed, NetworkKind, NetworkSpec, Subnet, Vni};
 use pvc_model::{Name, Rejection};
+use pvc_proto::convert::parse_subnet;
 
 use super::tree::Key;
 use super::vms::OldVm;
@@ -228,7 +229,8 @@ fn subnets(spec: &NetworkSpec) -> Option<Vec<IpNet>> {
 }
 
 fn parsed<T: FromStr>(key: &Key<'_>, name: &str) -> Result<T, Rejection> {
-    key.get(name).parse().map_err(|_| unreadable(format!("its {name} is no address: {:?}", key.get(name))))
+    parse_subnet(key.get(name))
+        .map_err(|_| unreadable(format!("its {name} is no address: {:?}", key.get(name))))
 }
 
 /// Here a range can't contain the gateway. Its larger side stays.

@@ -54,6 +54,7 @@ mod seed;
 mod seed_checks;
 mod snapshot;
 mod stored;
+mod subnet_text;
 mod task;
 mod token;
 mod translation;
@@ -109,6 +110,7 @@ pub use seed_checks::{
 };
 pub use snapshot::{snapshot_description, snapshot_view};
 pub use stored::{DecodeError, decode_object, encode_object};
+pub use subnet_text::parse_subnet;
 pub use task::{task_state, task_view};
 pub use token::{certificate_view, token_view};
 pub use translation::{forward, outside_address, outside_ip};

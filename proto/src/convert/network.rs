@@ -15,6 +15,7 @@ use pvc_model::{Rejection, World};
 use super::acl::acl;
 use super::meta::{meta, subject};
 use super::refuse::FieldPath;
+use super::subnet_text::parse_subnet;
 use super::translation::{forward, outside_address};
 use crate::v1;
 
@@ -129,10 +130,10 @@ pub fn vni(at: &FieldPath<'_>, number: u32) -> Result<Vni, Rejection> {
     Vni::new(number).map_err(|error| at.refuse("vni-range", error))
 }
 
-/// Reads an address in any notation that its address family allows.
+/// Reads an address or a subnet in any notation that its address family allows.
 pub(super) fn address<T: FromStr>(at: &FieldPath<'_>, text: &str, like: &str) -> Result<T, Rejection> {
     let shown = || text.chars().take(64).collect::<String>();
-    text.parse()
+    parse_subnet(text)
         .map_err(|_| at.refuse("bad-address", format_args!("{:?} is no address like {like}", shown())))
 }
 
@@ -158,7 +159,7 @@ fn subnet(at: &FieldPath<'_>, wire: &v1::Subnet) -> Result<Subnet, Rejection> {
         let detail = format_args!("{shown:?} is no subnet like 10.1.0.0/24 or 2001:db8:1::/64");
         at.field("subnet").refuse("bad-subnet", detail)
     };
-    let subnet: IpNet = wire.subnet.parse().map_err(bad)?;
+    let subnet: IpNet = parse_subnet(&wire.subnet).map_err(bad)?;
     let range = |wire: &v1::DhcpRange| {
         let at = at.field("dhcp");
         Ok(DhcpRange {

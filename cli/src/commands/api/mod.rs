@@ -16,6 +16,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use ipnet::Ipv4Net;
+use pvc_proto::convert::parse_subnet;
 use pvc_proto::v1::{GetNetworkRequest, UpdateClusterRequest};
 use serde::Serialize;
 
@@ -69,7 +70,7 @@ pub struct Deploy {
     #[arg(long)]
     pool: Option<String>,
     /// Subnet of the VMs' own network, which the site must not use [default: 198.19.255.0/29]
-    #[arg(long)]
+    #[arg(long, value_parser = parse_subnet::<Ipv4Net>)]
     subnet: Option<Ipv4Net>,
     /// Use this file of `pvc-bootstrap api-image`, and build none
     #[arg(long, value_name = "FILE")]

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use pvc_proto::convert::parse_subnet;
 
 use super::plan::{self, is_none};
 use crate::args::install::Settings;
@@ -42,7 +43,7 @@ fn given(setting: &Option<String>) -> Option<&str> {
 }
 
 pub fn subnet(option: &str, text: &str) -> Result<IpNet, Failure> {
-    let subnet = text.trim().parse::<IpNet>();
+    let subnet = parse_subnet::<IpNet>(text.trim());
     Ok(subnet.map_err(|_| Failure::usage(option, "must be a subnet, such as 10.0.0.0/24"))?.trunc())
 }
 

@@ -8,6 +8,7 @@ use ipnet::{IpNet, Ipv4Net};
 use pvc_model::host_networks::HostNetworks;
 use pvc_model::network::{HostNetwork, OVERLAY_BYTES};
 use pvc_model::user::PASSWORD_CHARS;
+use pvc_proto::convert::parse_subnet;
 use pvc_proto::convert::{self, FieldPath};
 
 use super::disks::{self, Wiped};
@@ -418,7 +419,7 @@ pub fn vm_subnet(text: &str, surveys: &[&Survey]) -> Result<Option<Ipv4Net>, Fai
     if is_none(text) {
         return Ok(None);
     }
-    let subnet = text.parse::<Ipv4Net>().ok().filter(|subnet| (16..=28).contains(&subnet.prefix_len()));
+    let subnet = parse_subnet::<Ipv4Net>(text).ok().filter(|subnet| (16..=28).contains(&subnet.prefix_len()));
     let subnet =
         subnet.ok_or_else(|| wrong("must be an IPv4 subnet of /16 to /28, or none".to_owned()))?.trunc();
     let mut name_servers = surveys.iter().flat_map(|survey| &survey.name_servers);
