@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft_store::{Outcome, Store, Transaction};
+use tokio::time::Instant;
 
 use crate::history::record::{Contents, Group};
 use crate::history::watches::Notification;
@@ -47,6 +48,8 @@ impl Lie {
     }
 }
 
+const ANSWERED_WITHIN: Duration = Duration::from_millis(200);
+
 /// Introduces an error once. Clones share the state. The default changes nothing.
 #[derive(Clone, Default)]
 pub struct Saboteur(Option<Arc<Mutex<State>>>);
@@ -57,13 +60,21 @@ struct State {
     patience: u32,
     /// The content of each group at its first read.
     old: BTreeMap<Group, Contents>,
+    /// When a read first found that content overwritten.
+    overwritten: BTreeMap<Group, Instant>,
     /// A change that is delayed until after the next one.
     held_back: Option<Notification>,
 }
 
 impl Saboteur {
     pub fn new(lie: Lie) -> Saboteur {
-        let state = State { lie: Some(lie), patience: 5, old: BTreeMap::new(), held_back: None };
+        let state = State {
+            lie: Some(lie),
+            patience: 5,
+            old: BTreeMap::new(),
+            overwritten: BTreeMap::new(),
+            held_back: None,
+        };
         Saboteur(Some(Arc::new(Mutex::new(state))))
     }
 
@@ -90,9 +101,13 @@ impl Saboteur {
         }
         let Some(mut state) = self.lies(Lie::StaleRead) else { return now };
         let old = state.old.get(&group).copied().unwrap_or(now);
-        // The old content must not be empty, because a group may really become empty again.
-        if old == now || old.iter().all(Option::is_none) {
+        // A value never returns, but a key may really become empty again.
+        if old.iter().zip(&now).all(|(old, now)| old.is_none() || old == now) {
             state.old.insert(group, now);
+            return now;
+        }
+        // Until a client has heard of the newer value, the old one is a correct answer.
+        if state.overwritten.entry(group).or_insert_with(Instant::now).elapsed() < ANSWERED_WITHIN {
             return now;
         }
         state.lie = None;
