@@ -124,6 +124,11 @@ impl HostPower {
         std::mem::take(&mut *self.switched.lock())
     }
 
+    /// Like `switched`, but those of `place` stay for a later call.
+    pub fn switched_except(&self, place: Place) -> Vec<PowerSwitch> {
+        self.switched.lock().extract_if(.., |switch| switch.place != place).collect()
+    }
+
     /// Changes the power without the BMC, like unplugging the cable or plugging it in.
     pub fn plug(&self, place: Place, power: PowerState) {
         if power == PowerState::Off && self.has_power(place) {

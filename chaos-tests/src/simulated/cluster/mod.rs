@@ -180,8 +180,12 @@ impl Cluster {
         let sim = self.sim.clone();
         let machine = self.machine(place);
         machine.held = true;
-        if let Some(daemon) = machine.daemon.take() {
-            daemon.stop(&sim, &machine.host).await;
+        let Some(daemon) = machine.daemon.take() else { return };
+        let host = machine.host.clone();
+        let mut stopping = std::pin::pin!(daemon.stop(&sim, &host));
+        // This can take seconds. Meanwhile no other host may run on whose BMC reads "off".
+        while tokio::time::timeout(TICK, &mut stopping).await.is_err() {
+            self.follow_bmcs(sim.host_power.switched_except(place));
         }
     }
 
@@ -339,8 +343,8 @@ impl Cluster {
         }
     }
 
-    fn supervise(&mut self) {
-        for PowerSwitch { place, power, is_requested } in self.sim.host_power.switched() {
+    fn follow_bmcs(&mut self, switches: Vec<PowerSwitch>) {
+        for PowerSwitch { place, power, is_requested } in switches {
             match power {
                 PowerState::Off if is_requested => {
                     self.power_off(place);
@@ -353,6 +357,10 @@ impl Cluster {
                 PowerState::On => self.power_on(place),
             }
         }
+    }
+
+    fn supervise(&mut self) {
+        self.follow_bmcs(self.sim.host_power.switched());
         for place in self.places() {
             self.follow_cluster_shutdown(place);
             if self.machine(place).switched_off.take_if(|at| at.elapsed() >= BUTTON_AFTER).is_some() {
