@@ -183,7 +183,7 @@ impl Cluster {
         let Some(daemon) = machine.daemon.take() else { return };
         let host = machine.host.clone();
         let mut stopping = std::pin::pin!(daemon.stop(&sim, &host));
-        // This can take seconds. Meanwhile no other host may run on whose BMC reads "off".
+        // This can take seconds. Meanwhile the other hosts must still follow their BMCs.
         while tokio::time::timeout(TICK, &mut stopping).await.is_err() {
             self.follow_bmcs(sim.host_power.switched_except(place));
         }

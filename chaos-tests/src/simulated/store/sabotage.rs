@@ -48,7 +48,7 @@ impl Lie {
     }
 }
 
-const ANSWERED_WITHIN: Duration = Duration::from_millis(200);
+const RESPONSE_TIME_MAX: Duration = Duration::from_millis(200);
 
 /// Introduces an error once. Clones share the state. The default changes nothing.
 #[derive(Clone, Default)]
@@ -107,7 +107,7 @@ impl Saboteur {
             return now;
         }
         // Until a client has heard of the newer value, the old one is a correct answer.
-        if state.overwritten.entry(group).or_insert_with(Instant::now).elapsed() < ANSWERED_WITHIN {
+        if state.overwritten.entry(group).or_insert_with(Instant::now).elapsed() < RESPONSE_TIME_MAX {
             return now;
         }
         state.lie = None;

@@ -8,8 +8,7 @@ use ipnet::{IpNet, Ipv4Net};
 use pvc_model::host_networks::HostNetworks;
 use pvc_model::network::{HostNetwork, OVERLAY_BYTES};
 use pvc_model::user::PASSWORD_CHARS;
-use pvc_proto::convert::parse_subnet;
-use pvc_proto::convert::{self, FieldPath};
+use pvc_proto::convert::{self, FieldPath, parse_subnet};
 
 use super::disks::{self, Wiped};
 use super::host::{Address, Host, Survey};
