@@ -54,7 +54,7 @@ impl View {
         &'a self,
         collection: &'a str,
         start: &str,
-    ) -> impl Iterator<Item = (&'a Key, &'a Entry)> + 'a {
+    ) -> impl Iterator<Item = (&'a Key, &'a Entry)> + use<'a> {
         let (first, next) = (Key::first_of(collection, start), Key::first_of(&format!("{collection}\0"), ""));
         self.state.entries.range(first..next)
     }

@@ -75,19 +75,31 @@ pub fn vm_with_nic(world: &World, network: Vni, mac: Mac) -> Option<&Vm> {
 
 /// The MACs that have this address.
 pub fn holders(world: &World, network: Vni, address: IpAddr) -> BTreeSet<Mac> {
+    configured_holders(world, network, address).chain(lease_holder(world, network, address)).collect()
+}
+
+/// The MACs that have it as a fixed or a reserved address.
+fn configured_holders(world: &World, network: Vni, address: IpAddr) -> impl Iterator<Item = Mac> {
     let fixed = world.vms_with_address(network, address).flat_map(|vm| fixed_of(vm));
-    let fixed = fixed.filter(|fixed| fixed.network == network && fixed.address == address);
+    let fixed = fixed.filter(move |fixed| fixed.network == network && fixed.address == address);
     let reserved = reservations(world, network)
         .iter()
-        .filter(|reservation| reservation.addresses().any(|reserved| reserved == address));
-    let leased = world.leases.get(&AddressLease::name(network, address)).and_then(|lease| lease.mac);
-    fixed.map(|fixed| fixed.mac).chain(reserved.map(|reservation| reservation.mac)).chain(leased).collect()
+        .filter(move |reservation| reservation.addresses().any(|reserved| reserved == address));
+    fixed.map(|fixed| fixed.mac).chain(reserved.map(|reservation| reservation.mac))
+}
+
+fn lease_holder(world: &World, network: Vni, address: IpAddr) -> Option<Mac> {
+    world.leases.get(&AddressLease::name(network, address))?.mac
 }
 
 /// The VMs whose other NICs have this address of the NIC too.
-pub fn shared_with<'w>(world: &'w World, nic: &Nic, address: IpAddr) -> BTreeSet<&'w Name> {
+pub fn shared_with<'w>(world: &'w World, nic: &Nic, held: NicAddress) -> BTreeSet<&'w Name> {
     let Some(network) = nic.attachment.network() else { return BTreeSet::new() };
-    let others = holders(world, network, address).into_iter().filter(|mac| Some(*mac) != nic.mac);
+    // An address has only one lease.
+    let leased =
+        if held.source == Source::Leased { None } else { lease_holder(world, network, held.address) };
+    let others =
+        configured_holders(world, network, held.address).chain(leased).filter(|mac| Some(*mac) != nic.mac);
     others.filter_map(|mac| Some(&vm_with_nic(world, network, mac)?.meta.name)).collect()
 }
 

@@ -38,8 +38,7 @@ pub(super) fn of_vm(world: &World, vm: &Vm) -> Vec<v1::NicAddress> {
             mac: nic.mac.map(|mac| mac.to_string()).unwrap_or_default(),
             address: held.address.to_string(),
             source: held.source.as_str().to_owned(),
-            shared_with:
-                addresses::shared_with(world, nic, held.address).iter().map(ToString::to_string).collect(),
+            shared_with: addresses::shared_with(world, nic, held).iter().map(ToString::to_string).collect(),
         }));
     }
     all

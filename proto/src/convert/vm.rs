@@ -35,68 +35,64 @@ pub fn power_filter(at: &FieldPath<'_>, number: i32) -> Result<Option<Power>, Re
 
 impl From<&Vm> for v1::Vm {
     fn from(vm: &Vm) -> Self {
-        v1::Vm { spec: Some((&vm.spec).into()), ..without_spec(vm) }
-    }
-}
-
-pub(super) fn without_spec(vm: &Vm) -> v1::Vm {
-    v1::Vm {
-        meta: Some((&vm.meta).into()),
-        spec: None,
-        desired: v1::Power::from(vm.desired).into(),
-        status: Some(v1::VmStatus {
-            placement: vm.placement.as_ref().map(Into::into),
-            observed: vm.observed.as_ref().map(Into::into),
-            migration: vm.migration.as_deref().map(Into::into),
-            migrated_from: wire_name(vm.migrated_from.as_ref()),
-            waits: vm.waits.as_ref().map(|waits| v1::Waiting {
-                reason: waits.reason.clone(),
-                since: Some(wire_time(waits.since)),
+        v1::Vm {
+            meta: Some((&vm.meta).into()),
+            spec: Some((&vm.spec).into()),
+            desired: v1::Power::from(vm.desired).into(),
+            status: Some(v1::VmStatus {
+                placement: vm.placement.as_ref().map(Into::into),
+                observed: vm.observed.as_ref().map(Into::into),
+                migration: vm.migration.as_deref().map(Into::into),
+                migrated_from: wire_name(vm.migrated_from.as_ref()),
+                waits: vm.waits.as_ref().map(|waits| v1::Waiting {
+                    reason: waits.reason.clone(),
+                    since: Some(wire_time(waits.since)),
+                }),
+                machine_type: vm.machine_type.clone(),
+                cpu_model: vm.cpu.model.clone(),
+                cpu_flags: vm.cpu.flags.clone(),
+                cloud_init: vm.cloud_init_result.as_ref().map(Into::into),
+                reseeded_in: vm.reseeded_in,
+                seed_nics: vm.seed_nics.iter().map(ToString::to_string).collect(),
+                cached_boot: vm.cached_boot,
+                resume_intent: vm.resume_intent,
+                running_settings: vm.running_settings.clone(),
+                refused_by: vm.refused_by.iter().map(ToString::to_string).collect(),
+                unfound_disks: vm.unfound_disks.iter().map(ToString::to_string).collect(),
+                last_restart: vm.last_restart.as_ref().map(|restart| v1::AutomaticRestart {
+                    number: restart.number,
+                    time: Some(wire_time(restart.time)),
+                    reason: restart.reason.clone(),
+                }),
+                disk_move: vm.disk_move.as_deref().map(Into::into),
+                former_tpm_places: vm
+                    .former_tpm_places
+                    .iter()
+                    .map(|place| v1::TpmPlace {
+                        pool: place.pool.to_string(),
+                        node: wire_name(place.node.as_ref()),
+                    })
+                    .collect(),
+                ..v1::VmStatus::default()
             }),
-            machine_type: vm.machine_type.clone(),
-            cpu_model: vm.cpu.model.clone(),
-            cpu_flags: vm.cpu.flags.clone(),
-            cloud_init: vm.cloud_init_result.as_ref().map(Into::into),
-            reseeded_in: vm.reseeded_in,
-            seed_nics: vm.seed_nics.iter().map(ToString::to_string).collect(),
-            cached_boot: vm.cached_boot,
-            resume_intent: vm.resume_intent,
-            running_settings: vm.running_settings.clone(),
-            refused_by: vm.refused_by.iter().map(ToString::to_string).collect(),
-            unfound_disks: vm.unfound_disks.iter().map(ToString::to_string).collect(),
-            last_restart: vm.last_restart.as_ref().map(|restart| v1::AutomaticRestart {
-                number: restart.number,
-                time: Some(wire_time(restart.time)),
-                reason: restart.reason.clone(),
-            }),
-            disk_move: vm.disk_move.as_deref().map(Into::into),
-            former_tpm_places: vm
-                .former_tpm_places
+            boot_generation: vm.boot_generation,
+            spec_generation: vm.spec_generation,
+            off_grace_seconds: vm.off_grace_seconds,
+            task: wire_name(vm.task.as_ref()),
+            deleting: vm.deleting,
+            delete_volumes: vm.delete_volumes,
+            intent: vm.intent,
+            release: vm.release,
+            confirmed: vm.confirmed,
+            leaving_disks: vm
+                .leaving_disks
                 .iter()
-                .map(|place| v1::TpmPlace {
-                    pool: place.pool.to_string(),
-                    node: wire_name(place.node.as_ref()),
+                .map(|disk| v1::LeavingDisk {
+                    volume: disk.volume.to_string(),
+                    removal: disk.removal.to_string(),
                 })
                 .collect(),
-            ..v1::VmStatus::default()
-        }),
-        boot_generation: vm.boot_generation,
-        spec_generation: vm.spec_generation,
-        off_grace_seconds: vm.off_grace_seconds,
-        task: wire_name(vm.task.as_ref()),
-        deleting: vm.deleting,
-        delete_volumes: vm.delete_volumes,
-        intent: vm.intent,
-        release: vm.release,
-        confirmed: vm.confirmed,
-        leaving_disks: vm
-            .leaving_disks
-            .iter()
-            .map(|disk| v1::LeavingDisk {
-                volume: disk.volume.to_string(),
-                removal: disk.removal.to_string(),
-            })
-            .collect(),
+        }
     }
 }
 

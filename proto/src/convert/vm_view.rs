@@ -6,23 +6,32 @@ use pvc_model::phase::vm_phase;
 use pvc_model::{Vm, World};
 
 use super::refuse::wire_time;
-use super::vm::without_spec;
 use crate::v1;
 
 /// With its phase, the reason for the phase and its time, and whether the running
 /// guest needs a restart to match its spec.
 pub fn vm_view(world: &World, vm: &Vm) -> v1::Vm {
-    v1::Vm { spec: Some((&vm.spec).into()), ..view_without_spec(world, vm) }
+    let mut view = v1::Vm::from(vm);
+    let status = view.status.get_or_insert_default();
+    status.running_settings.clear();
+    add_computed(status, world, vm);
+    view
 }
 
-/// Appends the encoded [`vm_view`]. `stored`: the bytes from which `vm` was decoded. Their spec is copied, because converting
-/// it would take most of a list's time.
-pub fn encode_vm_view(world: &World, vm: &Vm, stored: Option<Bytes>, out: &mut Vec<u8>) {
-    let encoded = match stored.and_then(complete_spec) {
-        Some(spec) => view_without_spec(world, vm).encode(out).and_then(|()| spec.encode(out)),
-        None => vm_view(world, vm).encode(out),
+/// Appends the encoded [`vm_view`]. `stored`: the bytes from which `vm` was decoded. They are copied, because converting the VM
+/// would take most of a list's time. What they lack follows them: protobuf merges the parts of a message.
+pub fn encode_vm_view(world: &World, vm: &Vm, stored: Option<&Bytes>, out: &mut Vec<u8>) {
+    let message = match stored.filter(|stored| vm.running_settings.is_empty() && has_all_defaults(stored)) {
+        Some(stored) => {
+            out.extend_from_slice(stored);
+            let meta = v1::Meta { revision: vm.meta.revision, ..v1::Meta::default() };
+            let mut rest = v1::Vm { meta: Some(meta), ..v1::Vm::default() };
+            add_computed(rest.status.get_or_insert_default(), world, vm);
+            rest
+        }
+        None => vm_view(world, vm),
     };
-    encoded.expect("a vector grows");
+    message.encode(out).expect("a vector grows");
 }
 
 /// On the wire, a `Vm` that has only a spec.
@@ -39,17 +48,16 @@ struct NewestField {
     os: Bytes,
 }
 
-/// None: an older version stored the spec, without defaults that the API shows.
-fn complete_spec(stored: Bytes) -> Option<EncodedSpec> {
-    let found = EncodedSpec::decode(stored).ok()?;
-    (!NewestField::decode(found.spec.clone()).ok()?.os.is_empty()).then_some(found)
+/// False: an older version stored the spec, without defaults that the API shows.
+fn has_all_defaults(stored: &Bytes) -> bool {
+    let newest = EncodedSpec::decode(stored.clone()).and_then(|found| NewestField::decode(found.spec));
+    newest.is_ok_and(|newest| !newest.os.is_empty())
 }
 
-fn view_without_spec(world: &World, vm: &Vm) -> v1::Vm {
+/// Sets the fields that are never stored.
+fn add_computed(status: &mut v1::VmStatus, world: &World, vm: &Vm) {
     let (phase, reason) = vm_phase(world, vm);
     let now = vm.current_observation();
-    let mut view = without_spec(vm);
-    let status = view.status.get_or_insert_default();
     status.set_phase(phase.into());
     status.reason = reason;
     if vm.spec.cloud_init.is_some() && world.level() >= pvc_model::feature::VM_IDENTITY {
@@ -63,11 +71,9 @@ fn view_without_spec(world: &World, vm: &Vm) -> v1::Vm {
         next,
     };
     status.pending_settings = vm.pending_settings().into_iter().map(pending).collect();
-    status.running_settings.clear();
     status.addresses = super::addresses::of_vm(world, vm);
     let node = vm.placement.as_ref().and_then(|placement| world.nodes.get(&placement.node));
     let lost = node.filter(|node| status.phase() == v1::VmPhase::Unknown && !node.is_reachable());
     let since = lost.map(|node| node.status.since).or(now.map(|seen| seen.since));
     status.since = Some(wire_time(since.unwrap_or(vm.meta.updated)));
-    view
 }

@@ -181,7 +181,7 @@ proptest! {
 fn assert_listed_as_shown(stored: Vec<u8>) {
     let Ok(Object::Vm(vm)) = decode_object(Collection::Vms, &stored, 7) else { panic!("it is no VM") };
     let (world, mut encoded) = (world(), Vec::new());
-    encode_vm_view(&world, &vm, Some(stored.into()), &mut encoded);
+    encode_vm_view(&world, &vm, Some(&stored.into()), &mut encoded);
     assert_eq!(v1::Vm::decode(&*encoded).unwrap(), vm_view(&world, &vm));
 }
 

@@ -10,7 +10,6 @@ use pvc_model::phase::vm_phase;
 use pvc_model::{Name, Stored as _, Vm, World};
 use pvc_proto::convert::{FieldPath, encode_vm_view, power_filter, vm_phase_filter};
 use pvc_proto::v1;
-use raft_store::Key;
 use regex::Regex;
 use tonic::{Request, Response, Status};
 
@@ -69,15 +68,18 @@ async fn encoded(shared: &Shared, request: v1::ListVmsRequest) -> Result<Encoded
         };
         Ok(move |vm: &Vm| fits(vm) != negate)
     };
-    let (mut one, mut buffer) = (Vec::new(), BytesMut::new());
-    let (mut view, mut key) = (None, Key { collection: Vm::COLLECTION.as_str().into(), name: "".into() });
+    let mut one = Vec::new();
+    let mut buffer = BytesMut::new();
+    let view = shared.core.store().view();
+    let mut entries = None;
     let encode = |world: &World, vm: &Vm| {
-        // The store may be ahead of the world.
-        key.name = vm.meta.name.as_str().into();
-        let stored = view.get_or_insert_with(|| shared.core.store().view()).get(&key);
-        let stored = stored.filter(|entry| entry.revision == vm.meta.revision);
+        // The page and the store have the same order, but may be of different revisions.
+        let name = vm.meta.name.as_str();
+        let entries = entries.get_or_insert_with(|| view.range(Vm::COLLECTION.as_str(), name).peekable());
+        while entries.next_if(|(key, _)| *key.name < *name).is_some() {}
+        let stored = entries.next_if(|(key, entry)| *key.name == *name && entry.revision == vm.meta.revision);
         one.clear();
-        encode_vm_view(world, vm, stored.map(|entry| entry.value.clone()), &mut one);
+        encode_vm_view(world, vm, stored.map(|(_, entry)| &entry.value), &mut one);
         if buffer.capacity() < one.len() {
             buffer = BytesMut::with_capacity(BUFFER_BYTES);
         }

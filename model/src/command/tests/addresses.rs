@@ -129,6 +129,6 @@ fn fixed_addresses_are_kept_from_dhcp_and_may_be_shared() {
         Vec::from_iter(held.iter().map(|held| held.source)),
         [Source::Fixed, Source::Leased, Source::Fixed]
     );
-    assert_eq!(addresses::shared_with(world, nic, held[0].address), [&name("b")].into());
-    assert!(addresses::shared_with(world, nic, held[2].address).is_empty());
+    assert_eq!(addresses::shared_with(world, nic, held[0]), [&name("b")].into());
+    assert!(addresses::shared_with(world, nic, held[2]).is_empty());
 }
