@@ -25,6 +25,10 @@ use crate::durable_file::{self, FileError};
 
 /// The directory in which libvirt and QEMU look.
 pub const PKI_DIR: &str = "/etc/pki";
+/// The files with which libvirt calls another host, below that directory.
+pub const CA_FILE: &str = "CA/cacert.pem";
+pub const CLIENT_CERTIFICATE_FILE: &str = "libvirt/clientcert.pem";
+pub const CLIENT_KEY_FILE: &str = "libvirt/private/clientkey.pem";
 
 /// The group with which Debian's packages run QEMU.
 const QEMU_GROUP: &str = "libvirt-qemu";
@@ -121,15 +125,15 @@ fn files(bundle: &Bundle) -> Vec<(&'static str, &str, Access)> {
     let of_root = Access { mode: KEY_MODE, group: None };
     let of_qemu = Access::of_qemu_keys();
     vec![
-        ("CA/cacert.pem", ca, public),
+        (CA_FILE, ca, public),
         ("qemu/ca-cert.pem", ca, public),
         ("qemu/dh-params.pem", DH_PARAMETERS, public),
         ("qemu/server-key.pem", key, of_qemu),
         ("qemu/server-cert.pem", certificate, public),
         ("qemu/client-key.pem", key, of_qemu),
         ("qemu/client-cert.pem", certificate, public),
-        ("libvirt/private/clientkey.pem", key, of_root),
-        ("libvirt/clientcert.pem", certificate, public),
+        (CLIENT_KEY_FILE, key, of_root),
+        (CLIENT_CERTIFICATE_FILE, certificate, public),
         ("libvirt/private/serverkey.pem", key, of_root),
         ("libvirt/servercert.pem", certificate, public),
     ]
@@ -164,11 +168,8 @@ pub fn lay_out(pki: &Path, credentials: &Credentials) -> Result<Vec<PathBuf>, Fi
 pub fn laid_out(pki: &Path, credentials: &Credentials) -> Result<Vec<PathBuf>, FileError> {
     let bundle = Bundle::current(pki, credentials)?;
     let read = |name: &str| durable_file::read_text_if_there(&pki.join(name));
-    let ours = match (
-        read("libvirt/servercert.pem")?,
-        read("libvirt/private/serverkey.pem")?,
-        read("CA/cacert.pem")?,
-    ) {
+    let ours = match (read("libvirt/servercert.pem")?, read("libvirt/private/serverkey.pem")?, read(CA_FILE)?)
+    {
         (Some(certificate), Some(key), Some(ca)) => Credentials::new(certificate, Secret::new(key), ca)
             .is_ok_and(|found| {
                 let (found, own) = (found.leaf(), credentials.leaf());

@@ -10,7 +10,7 @@
 //! JoinToken.pin ──▶ PinnedCa::connect   (connects to a coordinator before the host has a certificate)
 //! ```
 //!
-//! These rules always hold:
+//! These rules always hold, apart from the names in libvirt's certificates ([`LibvirtClient`]):
 //! - The identity of a peer is the `pvc://<cluster-id>/…` name in its certificate ([`Identity`]), never its
 //!   address or DNS name.
 //! - Both sides check the certificate chain *and* that the name belongs to this cluster. A caller also states
@@ -31,6 +31,7 @@ mod crowd;
 mod durable_file;
 mod identity;
 mod key;
+mod libvirt_client;
 mod listener;
 mod migration;
 mod peer;
@@ -51,6 +52,7 @@ pub use credentials::{CLOCK_SKEW_MAX, Credentials, CredentialsError};
 pub use crowd::{Crowd, Place};
 pub use identity::{Identity, IdentityError};
 pub use key::{KeyError, KeyPair};
+pub use libvirt_client::{LibvirtClient, LibvirtClientError};
 pub use listener::{ListenerOptions, TlsListener};
 pub use migration::MigrationCa;
 pub use peer::{PeerError, PeerIdentity};

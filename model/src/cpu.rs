@@ -121,10 +121,6 @@ pub(crate) fn may_lack(vm: &Vm, source: Option<&NodeFacts>, target: &NodeFacts) 
     let Some(source) = source.filter(|source| !source.cpu.is_empty()) else {
         return !chosen.is_empty() && rank(chosen).is_some() && !target.cpu_models.contains(chosen);
     };
-    // Only QEMU 10 reports the flag `ht` for such a guest, and libvirt refuses the difference.
-    if vm.spec.vcpu_limit() > vm.spec.socket_count() && has_qemu_7(source) != has_qemu_7(target) {
-        return true;
-    }
     // libvirt 11 adds a second watchdog to such a guest, and libvirt 9 refuses two.
     if vm.spec.watchdog && vm.spec.machine == Machine::Q35 && has_qemu_7(target) && !has_qemu_7(source) {
         return true;
@@ -214,16 +210,16 @@ mod tests {
     }
 
     #[test]
-    fn several_vcpus_in_a_socket_are_doubtful_between_debian_releases() {
+    fn another_debian_release_is_no_reason_for_doubt() {
         let with = |emulator: &str| NodeFacts { hypervisor: emulator.into(), ..host("Broadwell 12", &[]) };
         let old = with("libvirt 9.0.0, QEMU 7.2.22");
         let new = with("libvirt 11.3.0, QEMU 10.0.2");
         let mut c = Cluster::of(&["hv1"]);
         c.create("a");
-        for (sockets, is_doubtful) in [(0, false), (2, false), (1, true)] {
+        for sockets in [0, 1, 2] {
             let vm = Vm { spec: VmSpec { sockets, ..VmSpec::new(2, 128) }, ..c.vm("a") };
-            assert_eq!(may_lack(&vm, Some(&old), &new), is_doubtful, "{sockets}");
-            assert_eq!(may_lack(&vm, Some(&new), &old), is_doubtful, "{sockets}");
+            assert!(!may_lack(&vm, Some(&old), &new), "{sockets}");
+            assert!(!may_lack(&vm, Some(&new), &old), "{sockets}");
             assert!(!may_lack(&vm, Some(&old), &old) && !may_lack(&vm, None, &new));
         }
     }

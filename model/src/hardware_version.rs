@@ -8,7 +8,7 @@ use crate::world::World;
 
 /// Paravirtual spinlocks, free page reporting, and a queue with a large receive ring for each vCPU.
 pub const TUNED: u32 = 1;
-/// Also an I/O thread, and one socket. With several cores in a socket, QEMU 10 reports CPU flags that Debian 12 refuses in a migration.
+/// Also one socket, and an I/O thread. With that thread, Debian 12's QEMU can't show a view of the disks to a backup.
 pub const DEBIAN_13: u32 = 2;
 pub const NEWEST: u32 = DEBIAN_13;
 

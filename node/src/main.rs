@@ -9,6 +9,7 @@ use pvc_node::args::{Args, Command, Guard};
 use pvc_node::daemon::starts::Starts;
 use pvc_node::guard::process::Options;
 use pvc_node::guard::watchdog::WatchdogDevice;
+use pvc_node::hypervisor::libvirt::relay;
 use pvc_node::{ceph, daemon, guard, layout, packages};
 
 /// How long to wait for tasks that still run when the daemon has ended.
@@ -17,6 +18,11 @@ const LEFT_BEHIND_AFTER: Duration = Duration::from_secs(1);
 fn main() -> ExitCode {
     raft_store::give_freed_memory_back();
     raft_store::abort_on_panic();
+    let arguments: Vec<String> =
+        std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect();
+    if relay::is_called(&arguments) {
+        return relay_migration(&arguments);
+    }
     let args = Args::parse();
     if let Some(Command::Check) = args.command {
         return daemon::check::run(&args.config);
@@ -52,6 +58,13 @@ fn main() -> ExitCode {
     // would be fenced.
     runtime.shutdown_timeout(LEFT_BEHIND_AFTER);
     exit_code(outcome)
+}
+
+/// It has no log: libvirt adds its stderr to the error of the migration.
+fn relay_migration(arguments: &[String]) -> ExitCode {
+    let Err(error) = relay::run(arguments) else { return ExitCode::SUCCESS };
+    eprintln!("{:#}", anyhow::Error::from(error));
+    ExitCode::FAILURE
 }
 
 /// Work in a systemd unit of its own, during which the daemon restarts. That reads the result from a file.

@@ -307,3 +307,28 @@ def test_two_releases_from_installation_to_purge(lab, guest):
     a_shutdown_is_recognised(first, second)
     a_host_leaves_and_joins_again(first, second)
     purging_keeps_disks(second)
+
+
+@pytest.mark.long
+def test_hardware_that_the_releases_describe_differently_migrates(lab, guest):
+    """libvirt refuses the CPU flags of two cores without the relay."""
+    old, new = lab.host("hv12", OWN_RELEASE), lab.host("hv13", "trixie")
+    lab.power_on(old, new)
+    lab.install(old, new)
+    a_cluster_is_founded_and_joined(old, new)
+    boot = pathlib.Path(SHARED) / "guest"
+    command("cp", "-r", guest, lab.shared / "guest")
+    kernel = ["--kernel", boot / "vmlinuz", "--initrd", boot / "initramfs.cpio", "--cmdline", "console=ttyS0 quiet pvc.name=web1"]
+    hardware = "--vcpus 2 --sockets 1 --disk web1-data:16M,pool=shared"
+    pvc(f"vm define web1 --memory 128M {hardware} --home {old.name}", *kernel, on=old)
+    # A guest keeps the CPU definition of the libvirt that has started it.
+    for start, other in ((old, new), (new, old)):
+        pvc("vm start web1 --node", start.name, on=old)
+        wait_for("the guest speaks", lambda: "PVC" in pvc("vm log web1", on=old, text=True), within=90)
+        for target in (other, start, other):
+            pvc("vm move web1 --method live --node", target.name, on=old)
+            state = target.run("virsh", "-c", "qemu:///system", "domstate", "--reason", "web1").strip()
+            assert state == "running (migrated)", f"started on {start.name}, the VM is {state} on {target.name}"
+        pvc("vm stop web1", on=old)
+    for host in (old, new):
+        wait_for(f"the relays on {host.name} have ended", lambda: "pvc-relay" not in host.run("ps", "-eo", "args"), within=30)

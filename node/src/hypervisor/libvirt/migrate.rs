@@ -2,6 +2,7 @@
 //!
 //! The two libvirt daemons do the migration between themselves (peer to peer, over TLS), so it continues when this
 //! daemon dies. The target gets a new description of the guest, which already has the stamp that is valid there.
+//! Between two releases, they may talk through `relay`.
 
 use std::ffi::CString;
 use std::net::{IpAddr, SocketAddr};
@@ -22,7 +23,10 @@ use super::connection::Connection;
 use super::events::Notices;
 use super::jobs::{self, Job};
 use super::params::Params;
+use super::relay;
+use super::releases::{self, Target};
 use super::threads::CallError;
+use crate::daemon::system::own_program;
 use crate::hypervisor::{MigrateError, MigrationOrder, MigrationReport, xml};
 use crate::storage::DiskSource;
 
@@ -30,11 +34,13 @@ use crate::storage::DiskSource;
 const XML_MIGRATABLE: u32 = sys::VIR_DOMAIN_XML_MIGRATABLE | sys::VIR_DOMAIN_XML_SECURE;
 /// How long to wait for the figures of a finished migration.
 const COST_WAIT: Duration = Duration::from_millis(300);
-const LIBVIRT_PORT: u16 = 16514;
+pub(super) const LIBVIRT_PORT: u16 = 16514;
 const PROBES: usize = 3;
 /// Each encrypts on a thread of its own. They also keep the memory off the main connection, on which QEMU may crash when TLS
 /// changes its keys after about 64 GB (its issue 1937).
 const CONNECTIONS: i32 = 4;
+/// Both sides must know that parameter.
+const LIBVIRT_THAT_DETECTS_ZEROES: u32 = 10_009_000;
 
 /// Migrates a guest and waits for the end, however long that takes. `patience` limits only the preparation.
 pub(super) async fn send(
@@ -169,6 +175,8 @@ fn prepare(
         .and_then(|there| xml::with_copies(&there, &order.disks))
         .map_err(|error| MigrateError::Failed { detail: error.to_string() })?;
     let host = url_host(&order.target_address);
+    let address = format!("qemu+tls://{host}/system");
+    let mut target = Target::at(&address);
     let mut params = Params::new();
     params.text(sys::VIR_MIGRATE_PARAM_DEST_XML, &there).map_err(failed)?;
     // Without the URI the source would ask the target for its host name, and would have to resolve it.
@@ -188,13 +196,12 @@ fn prepare(
         // libvirt does not believe that a directory is shared. The pool guarantees that it is.
         flags |= sys::VIR_MIGRATE_UNSAFE;
     }
-    let address = format!("qemu+tls://{host}/system");
     // QEMU 10 would allocate the holes of a file. In LVM, the zeroing that this adds shows no progress for too long.
     let has_only_files = order.disks.iter().all(|(_, there)| matches!(there, DiskSource::RawFile { .. }));
     let keeps_holes = !copied.is_empty()
         && has_only_files
-        && detects_zeroes(&connection).map_err(failed)?
-        && detects_zeroes(&Connection::open(&address, None).map_err(failed)?).map_err(failed)?;
+        && connection.get_lib_version().map_err(failed)? >= LIBVIRT_THAT_DETECTS_ZEROES
+        && target.versions().map_err(failed)?.libvirt >= LIBVIRT_THAT_DETECTS_ZEROES;
     for disk in &copied {
         if keeps_holes {
             params.text(sys::VIR_MIGRATE_PARAM_MIGRATE_DISKS_DETECT_ZEROES, disk).map_err(failed)?;
@@ -212,16 +219,14 @@ fn prepare(
             "could not set the longest pause of the migration; libvirt's default applies"
         );
     }
-    let destination = CString::new(address).map_err(|e| MigrateError::Failed { detail: e.to_string() })?;
+    let edits = releases::edits(&domain, &mut target).map_err(call_failed)?;
+    let destination = if edits.is_empty() { address } else { relay::uri(&host, &edits, &own_program()) };
+    let destination =
+        CString::new(destination).map_err(|e| MigrateError::Failed { detail: e.to_string() })?;
     if abandoned.swap(true, Ordering::AcqRel) {
         return Err(MigrateError::Failed { detail: "it was cancelled before it began".to_owned() });
     }
     Ok(Ready { domain, connection, destination, params, flags })
-}
-
-/// Both sides must know that parameter, as libvirt does from 10.9 on.
-fn detects_zeroes(connection: &Connection) -> Result<bool, Error> {
-    Ok(connection.get_lib_version()? >= 10_009_000)
 }
 
 impl Ready {

@@ -1,0 +1,69 @@
+//! Finds what a migration needs if its target has another release of libvirt or QEMU.
+
+use serde_json::json;
+use virt::domain::Domain;
+use virt::error::Error;
+
+use super::connection::Connection;
+use super::qmp;
+use super::threads::CallError;
+use crate::hypervisor::xml::{self, Edit};
+
+const QEMU_THAT_REPORTS_HT: u64 = 10;
+
+#[derive(Clone, Copy)]
+pub(super) struct Versions {
+    /// In libvirt's notation: 9_000_000 is 9.0.0.
+    pub libvirt: u32,
+    pub qemu_major: u64,
+}
+
+/// The target's libvirtd. It is asked at most once, and only if the guest has something that depends on its versions.
+pub(super) struct Target<'a> {
+    uri: &'a str,
+    versions: Option<Versions>,
+}
+
+impl<'a> Target<'a> {
+    pub fn at(uri: &'a str) -> Self {
+        Target { uri, versions: None }
+    }
+
+    pub fn versions(&mut self) -> Result<Versions, Error> {
+        if let Some(versions) = self.versions {
+            return Ok(versions);
+        }
+        let connection = Connection::open(self.uri, None)?;
+        let libvirt = connection.get_lib_version()?;
+        let qemu_major = u64::from(connection.get_hyp_version()? / 1_000_000);
+        Ok(*self.versions.insert(Versions { libvirt, qemu_major }))
+    }
+}
+
+/// What the relay must edit. Empty: the migration needs no relay.
+pub(super) fn edits(domain: &Domain, target: &mut Target<'_>) -> Result<Vec<Edit>, CallError> {
+    let mut edits = Vec::new();
+    // The migratable XML has only the CPU that was asked for.
+    if xml::has_checked_multicore_cpu(&domain.get_xml_desc(0)?) {
+        // The guest's QEMU may be older than the installed one.
+        let is_reported_here = qmp::major_version(domain)? >= QEMU_THAT_REPORTS_HT;
+        let is_reported_there = target.versions()?.qemu_major >= QEMU_THAT_REPORTS_HT;
+        if is_reported_here && !is_reported_there {
+            edits.extend([Edit::DropHt, Edit::DropCmpLegacy]);
+        } else if is_reported_there && !is_reported_here {
+            edits.push(Edit::AddHt);
+            if !sees_intel(domain)? {
+                edits.push(Edit::AddCmpLegacy);
+            }
+        }
+    }
+    Ok(edits)
+}
+
+/// The XML does not tell: with KVM a guest sees its host's vendor, and otherwise that of its model.
+fn sees_intel(domain: &Domain) -> Result<bool, CallError> {
+    let vcpus = qmp::call(domain, "query-cpus-fast", json!({}))?;
+    let path = &vcpus[0]["qom-path"];
+    let vendor = qmp::call(domain, "qom-get", json!({"path": path, "property": "vendor"}))?;
+    Ok(vendor.as_str() == Some("GenuineIntel"))
+}

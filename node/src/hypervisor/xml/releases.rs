@@ -1,0 +1,121 @@
+//! Rewrites what the libvirt and QEMU of two Debian releases describe differently, although the guest sees the same.
+//!
+//! An edit must never change the guest's hardware, nor switch a check of libvirt off.
+
+use super::tree::Element;
+use super::{RenderError, live};
+
+/// A change of the documents that prepare the target of a migration.
+///
+/// A guest with several vCPUs in a socket sees the CPU flag `ht`, and `cmp_legacy` unless its vendor is Intel. QEMU 10 reports
+/// them to libvirt, and QEMU 7 sets them silently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Edit {
+    AddHt,
+    AddCmpLegacy,
+    DropHt,
+    DropCmpLegacy,
+}
+
+impl Edit {
+    pub const ALL: [Edit; 4] = [Edit::AddHt, Edit::AddCmpLegacy, Edit::DropHt, Edit::DropCmpLegacy];
+
+    /// During an upgrade, the daemon passes it to a relay of the next release.
+    pub fn name(self) -> &'static str {
+        match self {
+            Edit::AddHt => "add-ht",
+            Edit::AddCmpLegacy => "add-cmp-legacy",
+            Edit::DropHt => "drop-ht",
+            Edit::DropCmpLegacy => "drop-cmp-legacy",
+        }
+    }
+}
+
+/// `text`: a domain's XML, or libvirt's migration cookie. The CPU that counts can be in either.
+pub fn with_edits(text: &str, edits: &[Edit]) -> Result<String, RenderError> {
+    let mut root = live::parse(text)?;
+    for edit in edits {
+        match edit {
+            Edit::AddHt => set_flag(&mut root, "ht", true),
+            Edit::AddCmpLegacy => set_flag(&mut root, "cmp_legacy", true),
+            Edit::DropHt => set_flag(&mut root, "ht", false),
+            Edit::DropCmpLegacy => set_flag(&mut root, "cmp_legacy", false),
+        }
+    }
+    live::write(&root)
+}
+
+/// Whether a running guest has several vCPUs in a socket, and the target of a migration would compare its CPU flags.
+pub fn has_checked_multicore_cpu(text: &str) -> bool {
+    let Ok(root) = live::parse(text) else { return false };
+    let topology = root.find("cpu").filter(|cpu| is_checked_cpu(cpu)).and_then(|cpu| cpu.find("topology"));
+    let has_several =
+        |key: &str| topology.and_then(|topology| topology.attribute(key)).is_some_and(|count| count != "1");
+    has_several("cores") || has_several("threads")
+}
+
+/// It has all flags that QEMU has reported. Any other `<cpu>` is only what was asked for at the start.
+fn is_checked_cpu(element: &Element) -> bool {
+    element.name() == "cpu" && element.attribute("check") == Some("full")
+}
+
+/// No CPU model of libvirt has these flags, so one that is not listed is off.
+fn set_flag(root: &mut Element, flag: &str, is_reported: bool) {
+    let Some(cpu) = root.elements_mut().find(|element| is_checked_cpu(element)) else { return };
+    cpu.drop_elements(|element| element.name() == "feature" && element.attribute("name") == Some(flag));
+    if is_reported {
+        *cpu = cpu.clone().child(Element::new("feature").with("policy", "require").with("name", flag));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AES: &str = r#"<feature policy="require" name="aes"/>"#;
+    const HT: &str = r#"<feature policy="require" name="ht"/>"#;
+    const CMP_LEGACY: &str = r#"<feature policy="require" name="cmp_legacy"/>"#;
+
+    fn document(root: &str, check: &str, content: &str) -> String {
+        format!(r#"<{root}><name>a</name><cpu mode="custom" check="{check}">{content}</cpu></{root}>"#)
+    }
+
+    #[test]
+    fn the_target_gets_the_topology_flags_that_its_qemu_reports() {
+        for root in ["domain", "qemu-migration"] {
+            let old = document(root, "full", AES);
+            let new = document(root, "full", &[AES, HT, CMP_LEGACY].concat());
+            assert_eq!(with_edits(&old, &[Edit::AddHt, Edit::AddCmpLegacy]).unwrap(), new);
+            assert_eq!(with_edits(&new, &[Edit::DropHt, Edit::DropCmpLegacy]).unwrap(), old);
+        }
+    }
+
+    #[test]
+    fn a_topology_flag_that_is_listed_already_is_replaced() {
+        let listed = [r#"<feature policy="disable" name="ht"/>"#, CMP_LEGACY].concat();
+        let edited = with_edits(&document("domain", "full", &listed), &[Edit::AddHt, Edit::AddCmpLegacy]);
+        assert_eq!(edited.unwrap(), document("domain", "full", &[HT, CMP_LEGACY].concat()));
+    }
+
+    #[test]
+    fn the_cpu_that_was_asked_for_gets_no_topology_flags() {
+        let asked = document("domain", "partial", AES);
+        for text in [asked.as_str(), "<qemu-migration><name>a</name></qemu-migration>"] {
+            assert_eq!(with_edits(text, &[Edit::AddHt, Edit::AddCmpLegacy]).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn only_a_checked_socket_with_several_vcpus_has_topology_flags() {
+        for (check, topology, expected) in [
+            ("full", r#"<topology sockets="1" cores="2" threads="1"/>"#, true),
+            ("full", r#"<topology sockets="2" cores="1" threads="2"/>"#, true),
+            ("full", r#"<topology sockets="2" cores="1" threads="1"/>"#, false),
+            ("full", "", false),
+            ("none", r#"<topology sockets="1" cores="2" threads="1"/>"#, false),
+        ] {
+            let text = document("domain", check, topology);
+            assert_eq!(has_checked_multicore_cpu(&text), expected, "{text}");
+        }
+    }
+}
