@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::hardware_version::has_qemu_7;
 use crate::node::{Node, NodeFacts};
-use crate::vm::{Machine, Vm, VmSpec};
+use crate::vm::{Vm, VmSpec};
 use crate::world::World;
 
 /// libvirt's names, the best model last. AMD's newer models come after Intel's: only AMD's processors have them, and these
@@ -121,10 +121,6 @@ pub(crate) fn may_lack(vm: &Vm, source: Option<&NodeFacts>, target: &NodeFacts) 
     let Some(source) = source.filter(|source| !source.cpu.is_empty()) else {
         return !chosen.is_empty() && rank(chosen).is_some() && !target.cpu_models.contains(chosen);
     };
-    // libvirt 11 adds a second watchdog to such a guest, and libvirt 9 refuses two.
-    if vm.spec.watchdog && vm.spec.machine == Machine::Q35 && has_qemu_7(target) && !has_qemu_7(source) {
-        return true;
-    }
     let model = if chosen.is_empty() { &vm.cpu.model } else { chosen };
     source.cpu != target.cpu
         && (!target.cpu_models.contains(model)
@@ -217,7 +213,9 @@ mod tests {
         let mut c = Cluster::of(&["hv1"]);
         c.create("a");
         for sockets in [0, 1, 2] {
-            let vm = Vm { spec: VmSpec { sockets, ..VmSpec::new(2, 128) }, ..c.vm("a") };
+            let machine = crate::vm::Machine::Q35;
+            let vm =
+                Vm { spec: VmSpec { sockets, machine, watchdog: true, ..VmSpec::new(2, 128) }, ..c.vm("a") };
             assert!(!may_lack(&vm, Some(&old), &new), "{sockets}");
             assert!(!may_lack(&vm, Some(&new), &old), "{sockets}");
             assert!(!may_lack(&vm, Some(&old), &old) && !may_lack(&vm, None, &new));

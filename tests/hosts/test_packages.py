@@ -311,7 +311,7 @@ def test_two_releases_from_installation_to_purge(lab, guest):
 
 @pytest.mark.long
 def test_hardware_that_the_releases_describe_differently_migrates(lab, guest):
-    """libvirt refuses the CPU flags of two cores without the relay."""
+    """Without the relay, libvirt refuses the CPU flags of two cores, and Debian 13's second watchdog."""
     old, new = lab.host("hv12", OWN_RELEASE), lab.host("hv13", "trixie")
     lab.power_on(old, new)
     lab.install(old, new)
@@ -319,7 +319,7 @@ def test_hardware_that_the_releases_describe_differently_migrates(lab, guest):
     boot = pathlib.Path(SHARED) / "guest"
     command("cp", "-r", guest, lab.shared / "guest")
     kernel = ["--kernel", boot / "vmlinuz", "--initrd", boot / "initramfs.cpio", "--cmdline", "console=ttyS0 quiet pvc.name=web1"]
-    hardware = "--vcpus 2 --sockets 1 --disk web1-data:16M,pool=shared"
+    hardware = "--vcpus 2 --sockets 1 --machine q35 --watchdog --disk web1-data:16M,pool=shared"
     pvc(f"vm define web1 --memory 128M {hardware} --home {old.name}", *kernel, on=old)
     # A guest keeps the CPU definition of the libvirt that has started it.
     for start, other in ((old, new), (new, old)):

@@ -219,7 +219,7 @@ fn prepare(
             "could not set the longest pause of the migration; libvirt's default applies"
         );
     }
-    let edits = releases::edits(&domain, &mut target).map_err(call_failed)?;
+    let edits = releases::edits(&domain, &there, &mut target).map_err(call_failed)?;
     let destination = if edits.is_empty() { address } else { relay::uri(&host, &edits, &own_program()) };
     let destination =
         CString::new(destination).map_err(|e| MigrateError::Failed { detail: e.to_string() })?;

@@ -10,6 +10,7 @@ use super::threads::CallError;
 use crate::hypervisor::xml::{self, Edit};
 
 const QEMU_THAT_REPORTS_HT: u64 = 10;
+const LIBVIRT_THAT_KNOWS_ITCO: u32 = 9_001_000;
 
 #[derive(Clone, Copy)]
 pub(super) struct Versions {
@@ -40,8 +41,8 @@ impl<'a> Target<'a> {
     }
 }
 
-/// What the relay must edit. Empty: the migration needs no relay.
-pub(super) fn edits(domain: &Domain, target: &mut Target<'_>) -> Result<Vec<Edit>, CallError> {
+/// What the relay must edit. Empty: the migration needs no relay. `there`: the XML for the target.
+pub(super) fn edits(domain: &Domain, there: &str, target: &mut Target<'_>) -> Result<Vec<Edit>, CallError> {
     let mut edits = Vec::new();
     // The migratable XML has only the CPU that was asked for.
     if xml::has_checked_multicore_cpu(&domain.get_xml_desc(0)?) {
@@ -56,6 +57,9 @@ pub(super) fn edits(domain: &Domain, target: &mut Target<'_>) -> Result<Vec<Edit
                 edits.push(Edit::AddCmpLegacy);
             }
         }
+    }
+    if xml::has_implicit_itco(there) && target.versions()?.libvirt < LIBVIRT_THAT_KNOWS_ITCO {
+        edits.push(Edit::DropItco);
     }
     Ok(edits)
 }

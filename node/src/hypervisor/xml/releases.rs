@@ -6,19 +6,21 @@ use super::tree::Element;
 use super::{RenderError, live};
 
 /// A change of the documents that prepare the target of a migration.
-///
-/// A guest with several vCPUs in a socket sees the CPU flag `ht`, and `cmp_legacy` unless its vendor is Intel. QEMU 10 reports
-/// them to libvirt, and QEMU 7 sets them silently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Edit {
+    /// A guest with several vCPUs in a socket sees the CPU flag `ht`, and `cmp_legacy` unless its vendor is Intel. QEMU 10
+    /// reports them to libvirt, and QEMU 7 sets them silently.
     AddHt,
     AddCmpLegacy,
     DropHt,
     DropCmpLegacy,
+    /// Every q35 chipset has the watchdog iTCO. libvirt 11 lists it, and libvirt 9.0 does not know it.
+    DropItco,
 }
 
 impl Edit {
-    pub const ALL: [Edit; 4] = [Edit::AddHt, Edit::AddCmpLegacy, Edit::DropHt, Edit::DropCmpLegacy];
+    pub const ALL: [Edit; 5] =
+        [Edit::AddHt, Edit::AddCmpLegacy, Edit::DropHt, Edit::DropCmpLegacy, Edit::DropItco];
 
     /// During an upgrade, the daemon passes it to a relay of the next release.
     pub fn name(self) -> &'static str {
@@ -27,6 +29,7 @@ impl Edit {
             Edit::AddCmpLegacy => "add-cmp-legacy",
             Edit::DropHt => "drop-ht",
             Edit::DropCmpLegacy => "drop-cmp-legacy",
+            Edit::DropItco => "drop-itco",
         }
     }
 }
@@ -40,6 +43,11 @@ pub fn with_edits(text: &str, edits: &[Edit]) -> Result<String, RenderError> {
             Edit::AddCmpLegacy => set_flag(&mut root, "cmp_legacy", true),
             Edit::DropHt => set_flag(&mut root, "ht", false),
             Edit::DropCmpLegacy => set_flag(&mut root, "cmp_legacy", false),
+            Edit::DropItco => {
+                if let Some(devices) = root.elements_mut().find(|element| element.name() == "devices") {
+                    devices.drop_elements(is_itco);
+                }
+            }
         }
     }
     live::write(&root)
@@ -52,6 +60,18 @@ pub fn has_checked_multicore_cpu(text: &str) -> bool {
     let has_several =
         |key: &str| topology.and_then(|topology| topology.attribute(key)).is_some_and(|count| count != "1");
     has_several("cores") || has_several("threads")
+}
+
+/// Whether iTCO is listed beside another watchdog, whose action libvirt has given it. Alone, it is one that the user has asked for.
+pub fn has_implicit_itco(text: &str) -> bool {
+    let Ok(root) = live::parse(text) else { return false };
+    let Some(devices) = root.find("devices") else { return false };
+    devices.elements().any(is_itco)
+        && devices.elements().any(|device| device.name() == "watchdog" && !is_itco(device))
+}
+
+fn is_itco(device: &Element) -> bool {
+    device.name() == "watchdog" && device.attribute("model") == Some("itco")
 }
 
 /// It has all flags that QEMU has reported. Any other `<cpu>` is only what was asked for at the start.
@@ -103,6 +123,18 @@ mod tests {
         for text in [asked.as_str(), "<qemu-migration><name>a</name></qemu-migration>"] {
             assert_eq!(with_edits(text, &[Edit::AddHt, Edit::AddCmpLegacy]).unwrap(), text);
         }
+    }
+
+    #[test]
+    fn an_old_target_gets_only_the_watchdog_that_was_asked_for() {
+        let own = r#"<watchdog model="i6300esb" action="poweroff"/>"#;
+        let itco = r#"<watchdog model="itco" action="poweroff"/>"#;
+        let with = |watchdogs: &str| format!("<domain><devices>{watchdogs}</devices></domain>");
+        let both = with(&[own, itco].concat());
+        assert!(has_implicit_itco(&both));
+        assert!(!has_implicit_itco(&with(own)) && !has_implicit_itco(&with(itco)));
+        assert_eq!(with_edits(&both, &[Edit::DropItco]).unwrap(), with(own));
+        assert_eq!(with_edits("<qemu-migration/>", &[Edit::DropItco]).unwrap(), "<qemu-migration/>");
     }
 
     #[test]
