@@ -170,6 +170,9 @@ pub const UNFENCEABLE_FAULT: u32 = 4;
 /// From this level on, the leader records on which hosts it has set Ceph's flag noout. Earlier builds set it without a record.
 pub const OWN_NOOUT: u32 = 4;
 
+/// From this level on, the source of a migration takes the I/O thread from SCSI disks that it copies to QEMU 7.
+pub const SCSI_COPIES: u32 = 4;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 4 };

@@ -27,7 +27,7 @@ pub fn for_new_vm(world: &World) -> u32 {
     }
 }
 
-/// With an I/O thread, QEMU 7 aborts after it has received a local SCSI disk.
+/// As Debian 12 has.
 pub fn has_qemu_7(host: &NodeFacts) -> bool {
     host.hypervisor.contains("QEMU 7.")
 }

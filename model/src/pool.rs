@@ -195,7 +195,7 @@ pub enum HoldBack {
     /// It ends by itself.
     ForNow(String),
     ForGood(String),
-    /// The QEMU of Debian 12 aborts when it has received this SCSI disk with an I/O thread.
+    /// The QEMU of Debian 12 aborts when it has received this SCSI disk with an I/O thread, as PVC 0.2 sends it.
     IoThread(Name),
 }
 
@@ -211,13 +211,15 @@ pub fn holds_back(world: &World, vm: &Vm, node: &Name) -> Option<HoldBack> {
             Some(format!("volume {} is on node {holder}, and {}", volume.meta.name, stays(volume)?))
         })
     };
-    let has_qemu_7 =
-        || world.nodes.get(node).is_some_and(|to| crate::hardware_version::has_qemu_7(&to.status.facts));
+    let may_abort = || {
+        world.level() < crate::feature::SCSI_COPIES
+            && world.nodes.get(node).is_some_and(|to| crate::hardware_version::has_qemu_7(&to.status.facts))
+    };
     let is_scsi = |volume: &&Arc<Volume>| {
         vm.spec.disks.iter().any(|disk| disk.volume == volume.meta.name && disk.real_bus() == DiskBus::Scsi)
     };
     let aborts =
-        || elsewhere().find(is_scsi).filter(|_| vm.spec.has_io_thread() && vm.should_run() && has_qemu_7());
+        || elsewhere().find(is_scsi).filter(|_| vm.spec.has_io_thread() && vm.should_run() && may_abort());
     (first(&|volume| stays_for_good(world, vm, volume)).map(HoldBack::ForGood))
         .or_else(|| aborts().map(|volume| HoldBack::IoThread(volume.meta.name.clone())))
         .or_else(|| first(&|volume| stays_for_now(vm, volume)).map(HoldBack::ForNow))

@@ -121,6 +121,14 @@ impl Cluster {
         cluster
     }
 
+    /// Also a lower one, which no command can do.
+    pub fn set_level(&mut self, level: u32) {
+        let mut cluster =
+            crate::cluster::Cluster::clone(self.world.cluster.as_ref().expect("a level was raised"));
+        cluster.status.level = level;
+        self.put(Object::Cluster(cluster));
+    }
+
     /// Decides and applies a command. Returns the number of changed objects.
     pub fn run(&mut self, command: Command) -> Result<usize, Rejection> {
         self.run_by("admin/test", command)

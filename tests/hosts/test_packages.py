@@ -311,15 +311,22 @@ def test_two_releases_from_installation_to_purge(lab, guest):
 
 @pytest.mark.long
 def test_hardware_that_the_releases_describe_differently_migrates(lab, guest):
-    """Without the relay, libvirt refuses the CPU flags of two cores, and Debian 13's second watchdog."""
+    """Without the relay, libvirt refuses the CPU flags of two cores, and Debian 13's second watchdog. QEMU 7 aborts if it
+    receives a SCSI disk in an I/O thread.
+    """
     old, new = lab.host("hv12", OWN_RELEASE), lab.host("hv13", "trixie")
     lab.power_on(old, new)
     lab.install(old, new)
     a_cluster_is_founded_and_joined(old, new)
+    for host in (old, new):
+        host.run("mkdir", "/srv/own")
+    pvc("storage pool add own --local-directory /srv/own", on=old)
+    for host in (old, new):
+        wait_for("the pool", lambda: "own" in pvc("node info", host.name, on=old)["status"]["storage"]["pools"], within=60)
     boot = pathlib.Path(SHARED) / "guest"
     command("cp", "-r", guest, lab.shared / "guest")
     kernel = ["--kernel", boot / "vmlinuz", "--initrd", boot / "initramfs.cpio", "--cmdline", "console=ttyS0 quiet pvc.name=web1"]
-    hardware = "--vcpus 2 --sockets 1 --machine q35 --watchdog --disk web1-data:16M,pool=shared"
+    hardware = "--vcpus 2 --sockets 1 --machine q35 --watchdog --io-thread --disk web1-data:16M,pool=own,bus=scsi"
     pvc(f"vm define web1 --memory 128M {hardware} --home {old.name}", *kernel, on=old)
     # A guest keeps the CPU definition of the libvirt that has started it.
     for start, other in ((old, new), (new, old)):

@@ -75,7 +75,7 @@ impl Obstacle {
         let Obstacle::IoThread(_) = self else { return None };
         let older = if vm.spec.hardware_version >= DEBIAN_13 { " --field hardware_version=1" } else { "" };
         let help = format!(
-            "choose a node with Debian 13; or pvc vm modify {} --field io_thread=false{older}, and restart it",
+            "upgrade PVC on all nodes; or choose a node with Debian 13; or pvc vm modify {} --field io_thread=false{older}, and restart it",
             vm.meta.name
         );
         Some(

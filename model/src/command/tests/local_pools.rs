@@ -345,8 +345,9 @@ fn a_pool_stays_on_the_target_of_a_migration() {
 }
 
 #[test]
-fn qemu_7_gets_no_scsi_disk_with_an_io_thread() {
+fn qemu_7_gets_no_scsi_disk_with_an_io_thread_from_an_earlier_release() {
     let mut c = cluster();
+    c.set_level(crate::feature::SCSI_COPIES - 1);
     let mut vm = c.vm("a");
     (vm.spec.io_thread, vm.spec.disks[0].bus) = (true, crate::vm::DiskBus::Scsi);
     c.put(crate::Object::Vm(vm));
@@ -355,6 +356,19 @@ fn qemu_7_gets_no_scsi_disk_with_an_io_thread() {
     c.tells_facts("hv2", facts.clone());
     assert_eq!(c.rule(to("hv2")), "io-thread-migration");
     facts.hypervisor = "libvirt 11.3.0, QEMU 10.0.2".into();
+    c.tells_facts("hv2", facts);
+    c.ok(to("hv2"));
+}
+
+#[test]
+fn qemu_7_gets_a_scsi_disk_with_an_io_thread_from_this_release() {
+    let mut c = cluster();
+    let mut vm = c.vm("a");
+    vm.spec.io_thread = true;
+    vm.spec.disks[0].bus = DiskBus::Scsi;
+    c.put(Object::Vm(vm));
+    let mut facts = c.world.nodes[&name("hv2")].status.facts.clone();
+    facts.hypervisor = "libvirt 9.0.0, QEMU 7.2.22".into();
     c.tells_facts("hv2", facts);
     c.ok(to("hv2"));
 }

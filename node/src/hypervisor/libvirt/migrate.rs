@@ -177,6 +177,12 @@ fn prepare(
     let host = url_host(&order.target_address);
     let address = format!("qemu+tls://{host}/system");
     let mut target = Target::at(&address);
+    let unthreaded = xml::without_scsi_io_threads(&there, &copied)
+        .map_err(|error| MigrateError::Failed { detail: error.to_string() })?;
+    let there = match unthreaded {
+        Some(unthreaded) if !target.receives_in_io_threads().map_err(failed)? => unthreaded,
+        _ => there,
+    };
     let mut params = Params::new();
     params.text(sys::VIR_MIGRATE_PARAM_DEST_XML, &there).map_err(failed)?;
     // Without the URI the source would ask the target for its host name, and would have to resolve it.

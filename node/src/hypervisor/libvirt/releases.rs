@@ -11,6 +11,8 @@ use crate::hypervisor::xml::{self, Edit};
 
 const QEMU_THAT_REPORTS_HT: u64 = 10;
 const LIBVIRT_THAT_KNOWS_ITCO: u32 = 9_001_000;
+/// Older ones abort when the copy of a disk ends that is in an I/O thread. Only SCSI disks are there before the guest runs.
+const QEMU_THAT_RECEIVES_IN_IO_THREADS: u64 = 10;
 
 #[derive(Clone, Copy)]
 pub(super) struct Versions {
@@ -38,6 +40,10 @@ impl<'a> Target<'a> {
         let libvirt = connection.get_lib_version()?;
         let qemu_major = u64::from(connection.get_hyp_version()? / 1_000_000);
         Ok(*self.versions.insert(Versions { libvirt, qemu_major }))
+    }
+
+    pub fn receives_in_io_threads(&mut self) -> Result<bool, Error> {
+        Ok(self.versions()?.qemu_major >= QEMU_THAT_RECEIVES_IN_IO_THREADS)
     }
 }
 

@@ -37,7 +37,7 @@ pub use live::{
 pub use memory::{memory_snapshot, restored};
 pub use nic::{nic, nic_as_it_is, nic_with_port, nics};
 pub use pci::{LivePci, pci_addresses};
-pub use releases::{Edit, has_checked_multicore_cpu, has_implicit_itco, with_edits};
+pub use releases::{Edit, has_checked_multicore_cpu, has_implicit_itco, with_edits, without_scsi_io_threads};
 pub use secret::secret;
 
 pub use pvc_proto::domain_xml::METADATA_NAMESPACE;

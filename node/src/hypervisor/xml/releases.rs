@@ -1,4 +1,4 @@
-//! Rewrites what the libvirt and QEMU of two Debian releases describe differently, although the guest sees the same.
+//! Rewrites a running guest's XML for the libvirt and QEMU of another Debian release.
 //!
 //! An edit must never change the guest's hardware, nor switch a check of libvirt off.
 
@@ -74,6 +74,30 @@ fn is_itco(device: &Element) -> bool {
     device.name() == "watchdog" && device.attribute("model") == Some("itco")
 }
 
+/// The XML with SCSI controllers that run in QEMU's main thread. `copied`: the targets of the disks that the migration copies.
+/// None: none of them is a SCSI disk, or no SCSI controller has an I/O thread.
+pub fn without_scsi_io_threads(text: &str, copied: &[String]) -> Result<Option<String>, RenderError> {
+    let mut root = live::parse(text)?;
+    let devices = root.find_or_add("devices");
+    let copies_scsi = devices.elements().filter_map(|device| device.find("target")).any(|target| {
+        target.attribute("bus") == Some("scsi")
+            && copied.iter().any(|name| target.attribute("dev") == Some(name.as_str()))
+    });
+    let is_scsi =
+        |device: &Element| device.name() == "controller" && device.attribute("type") == Some("scsi");
+    let mut is_changed = false;
+    for controller in devices.elements_mut().filter(|device| copies_scsi && is_scsi(device)) {
+        if controller.find("driver").is_some_and(|driver| driver.attribute("iothread").is_some()) {
+            let driver = controller.find_or_add("driver");
+            driver.drop_attribute("iothread");
+            // To libvirt, an empty driver is other hardware. An I/O thread has implied this setting.
+            driver.set("ioeventfd", "on");
+            is_changed = true;
+        }
+    }
+    is_changed.then(|| live::write(&root)).transpose()
+}
+
 /// It has all flags that QEMU has reported. Any other `<cpu>` is only what was asked for at the start.
 fn is_checked_cpu(element: &Element) -> bool {
     element.name() == "cpu" && element.attribute("check") == Some("full")
@@ -135,6 +159,23 @@ mod tests {
         assert!(!has_implicit_itco(&with(own)) && !has_implicit_itco(&with(itco)));
         assert_eq!(with_edits(&both, &[Edit::DropItco]).unwrap(), with(own));
         assert_eq!(with_edits("<qemu-migration/>", &[Edit::DropItco]).unwrap(), "<qemu-migration/>");
+    }
+
+    #[test]
+    fn a_scsi_controller_loses_its_io_thread_only_if_a_scsi_disk_is_copied() {
+        let with = |driver: &str| {
+            let virtio = r#"<disk><driver iothread="1"/><target dev="vda" bus="virtio"/></disk>"#;
+            let scsi = r#"<disk><target dev="sda" bus="scsi"/></disk>"#;
+            let controller = format!(r#"<controller type="scsi">{driver}</controller>"#);
+            format!("<domain><devices>{virtio}{scsi}{controller}</devices></domain>")
+        };
+        let copy = |text: &str, disk: &str| without_scsi_io_threads(text, &[disk.to_owned()]).unwrap();
+        let threaded = with(r#"<driver iothread="1"/>"#);
+        let plain = with(r#"<driver ioeventfd="on"/>"#);
+        assert_eq!(copy(&threaded, "vda"), None);
+        assert_eq!(copy(&with(""), "sda"), None);
+        assert_eq!(copy(&plain, "sda"), None);
+        assert_eq!(copy(&threaded, "sda"), Some(plain));
     }
 
     #[test]

@@ -77,6 +77,7 @@ fn a_flush_does_not_wait_for_what_may_never_end() {
 #[test]
 fn a_flush_knows_that_qemu_7_gets_no_scsi_disk_with_an_io_thread() {
     let mut c = running(true);
+    c.set_level(crate::feature::SCSI_COPIES - 1);
     let mut vm = c.vm("a");
     vm.spec.io_thread = true;
     vm.spec.disks[0].bus = DiskBus::Scsi;
