@@ -24,6 +24,8 @@ pub struct StorageHealth {
     pub stalled: BTreeMap<Uid, String>,
     /// Guests that are on, but hang.
     pub blocked: BTreeMap<Uid, Hang>,
+    /// How many failed requests of a guest have only paused it. QEMU counts them with the others, so a new daemon needs the number.
+    pub harmless_errors: BTreeMap<Uid, u64>,
     /// Pools outside Ceph that are fuller than [`FILLING_PERCENT`].
     pub filling: BTreeSet<Name>,
     /// The host's software RAID arrays that lack a disk, such as "md127".

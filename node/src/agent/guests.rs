@@ -51,6 +51,9 @@ impl Agent {
             self.hangs.record_guests(guests);
         }
         self.facts.storage.blocked = self.hangs.blocked(&self.view, &self.deps.me);
+        if self.view.level >= feature::HOST_HEALTH {
+            self.facts.storage.harmless_errors = self.hangs.harmless_errors();
+        }
         let guests = match guests {
             Ok(guests) => guests,
             Err(error) => {

@@ -86,7 +86,8 @@ impl Hangs {
         for uid in running_vms(view, node).map(Vm::uid) {
             let has_any = report.stalled.get(&uid).is_some_and(|why| why == IO_ERRORS);
             let is_blocked = report.blocked.get(&uid) == Some(&Hang::WriteErrors);
-            self.io_errors.insert(uid, IoErrors::adopted(has_any, is_blocked));
+            let harmless = report.harmless_errors.get(&uid).copied().unwrap_or(0);
+            self.io_errors.insert(uid, IoErrors::adopted(has_any, is_blocked, harmless));
         }
         for (uid, hang) in &report.blocked {
             match hang {
@@ -117,6 +118,12 @@ impl Hangs {
     /// For users, if the guest has had I/O errors.
     pub fn io_trouble(&self, uid: Uid) -> Option<&'static str> {
         self.io_errors.get(&uid)?.has_any.then_some(IO_ERRORS)
+    }
+
+    /// For the next daemon.
+    pub fn harmless_errors(&self) -> BTreeMap<Uid, u64> {
+        let counts = self.io_errors.iter().map(|(uid, errors)| (*uid, errors.harmless));
+        counts.filter(|(_, count)| *count > 0).take(BLOCKED_MAX).collect()
     }
 
     /// For users, if QEMU mirrors the guest's writes into a pool that hangs.

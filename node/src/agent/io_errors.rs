@@ -1,7 +1,7 @@
 //! Judges the I/O errors of one guest by its emulator's counters. Pure.
 //!
 //! What must never happen here: a guest is blocked by a disk that it still writes to, by old errors that a new daemon finds, or by
-//! errors that only paused it.
+//! errors that only paused it; an error goes unreported because no daemon ran.
 
 use std::collections::BTreeMap;
 
@@ -31,12 +31,14 @@ pub(super) struct IoErrors {
     pub has_any: bool,
     /// A write has failed, and its disk has completed none since.
     pub is_blocked: bool,
+    /// The failures of all disks, if they have only paused the guest.
+    pub harmless: u64,
 }
 
 impl IoErrors {
     /// Continues from the report of the daemon before.
-    pub fn adopted(has_any: bool, is_blocked: bool) -> Self {
-        IoErrors { is_adopted: true, has_any, is_blocked, ..IoErrors::default() }
+    pub fn adopted(has_any: bool, is_blocked: bool, harmless: u64) -> Self {
+        IoErrors { is_adopted: true, has_any, is_blocked, harmless, ..IoErrors::default() }
     }
 
     /// The emulator has paused the guest, and will repeat the request. QEMU counts it as failed if the disk is SCSI.
@@ -49,9 +51,16 @@ impl IoErrors {
         let before = std::mem::take(self);
         let is_excused = before.excused_probes > 0;
         self.excused_probes = before.excused_probes.saturating_sub(1);
+        let total: u64 = counters.values().copied().map(failures).sum();
+        // They block nothing, because it is unknown whether a write has succeeded after them.
+        let has_missed_errors = total > before.harmless && !is_excused;
         for (name, io) in counters {
             let last = match before.is_adopted {
-                true => Disk { io, has_failed: before.has_any, is_failing: before.is_blocked },
+                true => Disk {
+                    io,
+                    has_failed: before.has_any || has_missed_errors,
+                    is_failing: before.is_blocked,
+                },
                 false => before.disks.get(&name).copied().unwrap_or_default(),
             };
             let has_written = io.writes != last.io.writes;
@@ -65,6 +74,7 @@ impl IoErrors {
             self.is_blocked |= blocks;
             self.disks.insert(name, Disk { io, has_failed, is_failing });
         }
+        self.harmless = if self.has_any { 0 } else { total };
     }
 }
 
@@ -120,7 +130,32 @@ mod tests {
     #[test]
     fn a_new_daemon_keeps_the_judgement_of_old_errors() {
         for was_blocked in [false, true] {
-            assert_eq!(blocked(IoErrors::adopted(true, was_blocked), &[[7, 1], [7, 1]]), [was_blocked; 2]);
+            assert_eq!(blocked(IoErrors::adopted(true, was_blocked, 0), &[[7, 1], [7, 1]]), [was_blocked; 2]);
+        }
+    }
+
+    #[test]
+    fn a_new_daemon_reports_the_errors_that_none_has_seen() {
+        let counters = |failed_writes| [("root".to_owned(), DiskIo { failed_writes, ..DiskIo::default() })];
+        let mut earlier = IoErrors::default();
+        earlier.record_pause();
+        earlier.record(counters(2).into());
+        for (failed_writes, has_any) in [(2, false), (3, true)] {
+            let mut errors = IoErrors::adopted(earlier.has_any, earlier.is_blocked, earlier.harmless);
+            for _ in 0..2 {
+                errors.record(counters(failed_writes).into());
+                assert_eq!((errors.has_any, errors.is_blocked), (has_any, false), "{failed_writes}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_new_daemon_excuses_the_errors_of_a_guest_that_it_finds_paused() {
+        let mut errors = IoErrors::adopted(false, false, 0);
+        errors.record_pause();
+        for writes in 0..4 {
+            errors.record([("root".to_owned(), DiskIo { writes, failed_writes: 1, failed_reads: 0 })].into());
+            assert!(!errors.has_any);
         }
     }
 }

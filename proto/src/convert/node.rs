@@ -268,6 +268,11 @@ impl From<&StorageHealth> for v1::StorageHealth {
         v1::StorageHealth {
             blocked,
             failing_writes,
+            harmless_errors: health
+                .harmless_errors
+                .iter()
+                .map(|(uid, count)| (uid.to_string(), *count))
+                .collect(),
             pools: health.pools.iter().map(pool).collect(),
             filling: health.filling.iter().map(Name::to_string).collect(),
             degraded_arrays: health.degraded_arrays.iter().cloned().collect(),
@@ -290,6 +295,11 @@ fn storage(wire: &v1::StorageHealth) -> StorageHealth {
             .iter()
             .filter_map(|(uid, pool)| Some((uid.parse().ok()?, hang(pool))))
             .chain(wire.failing_writes.iter().filter_map(|uid| Some((uid.parse().ok()?, Hang::WriteErrors))))
+            .collect(),
+        harmless_errors: wire
+            .harmless_errors
+            .iter()
+            .filter_map(|(uid, count)| Some((uid.parse().ok()?, *count)))
             .collect(),
         pools: wire.pools.iter().filter_map(pool).collect(),
         filling: wire.filling.iter().filter_map(|pool| pool.parse().ok()).collect(),

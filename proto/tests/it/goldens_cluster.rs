@@ -149,6 +149,7 @@ fn node() {
         degraded_arrays: [].into(),
         lasting_locks: [].into(),
         blocked: [].into(),
+        harmless_errors: [].into(),
         pools: [(name("fast"), state("1f2e", "")), (name("shared"), state("", "it is not mounted"))].into(),
         stalled: [(uid(82), "volume data is not there".into())].into(),
     };

@@ -254,6 +254,7 @@ mod tests {
                 pools: [(name("shared"), state)].into(),
                 stalled,
                 blocked: [].into(),
+                harmless_errors: [].into(),
                 filling: [name("fast")].into(),
                 degraded_arrays: ["md127".to_owned()].into(),
                 lasting_locks: [name("shared")].into(),

@@ -255,6 +255,33 @@ async fn a_new_daemon_knows_of_failed_writes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_daemon_tells_missed_errors_from_those_of_an_earlier_pause() {
+    let mut lab = lab(&["hv1"]).await;
+    lab.ok(RaiseLevel { leader: OURS });
+    lab.ok(StartVm { name: name("a"), node: None });
+    lab.pass(3.0).await;
+    let uid = lab.vm("a").uid();
+    lab.pool.faults(|faults| faults.full = true);
+    lab.hosts.stand(uid, GuestState::DiskError);
+    lab.hosts.faults(&name("hv1"), |faults| faults.failing_writes.extend([uid]));
+    lab.pass(LONG).await;
+    lab.hosts.faults(&name("hv1"), |faults| faults.failing_writes.clear());
+    lab.pool.faults(|faults| faults.full = false);
+    lab.pass(LONG).await;
+    for has_failed in [false, true] {
+        lab.kill_agent(0);
+        if has_failed {
+            lab.hosts.fail_a_write(uid);
+        }
+        lab.boot_agent(0);
+        lab.pass(25.0).await;
+        let stalled = lab.leader.world().nodes[&name("hv1")].status.facts.storage.stalled.clone();
+        assert_eq!(stalled.get(&uid).map(|why| why.contains("I/O errors")), has_failed.then_some(true));
+        assert_eq!((lab.phase("a"), lab.boots("a")), (VmPhase::Running, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn failed_writes_block_no_guest_that_can_no_longer_be_checked() {
     let lab = lab(&["hv1"]).await;
     lab.ok(StartVm { name: name("a"), node: None });

@@ -228,6 +228,10 @@ impl FakeWorld {
         self.look(|s| s.stand(uid, state));
     }
 
+    pub fn fail_a_write(&self, uid: Uid) {
+        self.look(|state| state.fail_a_write(uid));
+    }
+
     /// Kills the emulators of all guests on a host, including those that are being received.
     pub fn kill_guests(&self, host: &Name) {
         self.look(|s| {

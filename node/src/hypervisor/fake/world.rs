@@ -298,6 +298,12 @@ impl State {
         guests.map(|(uid, guest)| (*uid, state(uid, guest))).collect()
     }
 
+    pub fn fail_a_write(&mut self, uid: Uid) {
+        for guest in self.hosts.values_mut().filter_map(|host| host.guests.get_mut(&uid)) {
+            guest.io.failed_writes += 1;
+        }
+    }
+
     pub fn stand(&mut self, uid: Uid, state: GuestState) {
         for host in self.hosts.values_mut() {
             if let Some(guest) = host.guests.get_mut(&uid).filter(|guest| !guest.incoming) {
