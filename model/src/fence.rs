@@ -157,6 +157,15 @@ pub fn may_have_cut_power(node: &Node, now: Timestamp) -> bool {
     })
 }
 
+/// Whether an order to power off may be sent although another proof came first. The host must not stay off because of it, so half
+/// of the time in which it is powered on again is left to a slow BMC.
+pub fn may_still_power_off(world: &World, node: &Node, now: Timestamp) -> bool {
+    let off_at = now.plus_seconds(OFF_BY_FENCE_SECONDS / 2);
+    may_have_cut_power(node, off_at)
+        && unrecorded_order(world, node).is_none()
+        && (is_forced(world, node) || may_power_on(world, node, off_at))
+}
+
 /// Whether a user has powered the host off with this task: after its fence, or since its last boot if it is in maintenance. Any other
 /// host is powered on again, because the cluster counts on it.
 pub(crate) fn is_order_to_stay_off(node: &Node, task: &Task) -> bool {

@@ -46,6 +46,39 @@ async fn a_host_is_power_cycled_although_ceph_is_faster_than_its_bmc() {
     }
 }
 
+/// hv4 is fenced by Ceph, and its BMC has not answered.
+async fn fenced_without_its_bmc() -> House {
+    let house = House::new().await;
+    house.use_ceph().await;
+    house.rack.fail(BMC, BmcFault::Dead);
+    house.silence(&["hv4"]);
+    house.until("fenced", async || house.phase("hv4").await == Some(FencePhase::Fenced)).await;
+    house
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bmc_that_has_failed_is_asked_again_after_the_proof_of_ceph() {
+    for (outage, offs) in [(20, 1), (200, 0)] {
+        let house = fenced_without_its_bmc().await;
+        sleep(Duration::from_secs(outage)).await;
+        house.rack.repair(BMC);
+        sleep(Duration::from_secs(300)).await;
+        assert_eq!((house.offs().len(), house.rack.power("hv4")), (offs, PowerState::On), "{outage} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fenced_host_that_comes_back_with_its_bmc_keeps_its_power() {
+    let house = fenced_without_its_bmc().await;
+    sleep(Duration::from_secs(20)).await;
+    house.rack.repair(BMC);
+    sleep(Duration::from_secs(20)).await;
+    house.hear("hv4");
+    house.until("returned", async || house.phase("hv4").await == Some(FencePhase::Returned)).await;
+    sleep(Duration::from_secs(120)).await;
+    assert_eq!(house.offs(), Vec::<String>::new());
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_host_that_was_silent_while_recovery_was_disarmed_gets_the_whole_delay() {
     let house = House::new().await;

@@ -420,6 +420,29 @@ fn a_fence_powers_no_host_on_that_a_person_may_be_working_on() {
 }
 
 #[test]
+fn a_fence_repeats_its_power_off_only_while_it_would_power_the_host_on_again() {
+    for (is_in_maintenance, may) in [(false, [true, true, false]), (true, [false; 3])] {
+        let mut cluster = upgraded();
+        set(&mut cluster, "hv2", bmc("10.0.0.22:623", HV2)).expect("its own");
+        if is_in_maintenance {
+            cluster.ok(Command::FlushNode { node: name("hv2"), stop_unmovable: false });
+        }
+        cluster.unreachable("hv2");
+        cluster.ok(Command::FenceNode { name: name("hv2"), confirmed_off: false, force: false });
+        cluster.now += 30_000;
+        cluster.ok(Command::ReportPower(PowerReport::CuttingOff { node: name("hv2"), epoch: 1 }));
+        cluster.ok(Command::AcceptProof { node: name("hv2"), epoch: 1, kind: ProofKind::Power });
+        let mut node = crate::Node::clone(&cluster.world.nodes[&name("hv2")]);
+        node.status.fence.as_mut().unwrap().proof.as_mut().unwrap().kind = ProofKind::Storage;
+        let after = |seconds| Timestamp(cluster.now).plus_seconds(seconds);
+        assert_eq!(
+            [10, 140, 160].map(|seconds| fence::may_still_power_off(&cluster.world, &node, after(seconds))),
+            may
+        );
+    }
+}
+
+#[test]
 fn a_late_proof_powers_no_host_in_maintenance_on() {
     for (silent_ms, may) in [(35_000, true), (600_000, false)] {
         let mut cluster = upgraded();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pvc_model::bmc::Bmc;
 use pvc_model::command::PowerReport;
-use pvc_model::fence::distrust;
+use pvc_model::fence::{DAEMON_PATIENCE, distrust};
 use pvc_model::{Command, Name, Node, World};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -36,10 +36,12 @@ struct Asked {
     last_order: Order,
     /// A request in progress, and how long to wait for its answer.
     pending: Option<(Order, Instant)>,
-    /// The order to power off had to wait for a reading, and has not been sent since.
-    is_off_deferred: bool,
+    /// The fence has asked to power off, and for nothing else since. That order may have waited for a reading, or have failed.
+    wants_off: bool,
     again: Instant,
     failure: Option<String>,
+    /// From when an order to power off may be repeated. None: the BMC has not answered since its last failure.
+    repeat_from: Option<Instant>,
     reading: Reading,
     powered_on: bool,
 }
@@ -79,9 +81,10 @@ impl<S: LeaderContext> Bmcs<S> {
             bmc: access.bmc.clone(),
             last_order: order,
             pending: None,
-            is_off_deferred: false,
+            wants_off: false,
             again: now,
             failure: None,
+            repeat_from: Some(now),
             reading: Reading::NotOff,
             powered_on: false,
         };
@@ -91,9 +94,8 @@ impl<S: LeaderContext> Bmcs<S> {
             *asked = fresh();
         }
         let is_too_soon = asked.last_order == order && asked.again > now;
-        let pending = asked.pending.filter(|(_, until)| *until > now).map(|(order, _)| order);
-        asked.is_off_deferred = order == Order::Off && pending == Some(Order::Look);
-        if pending.is_some() || is_too_soon {
+        asked.wants_off = order == Order::Off;
+        if asked.pending.is_some_and(|(_, until)| until > now) || is_too_soon {
             return;
         }
         asked.last_order = order;
@@ -127,6 +129,17 @@ impl<S: LeaderContext> Bmcs<S> {
         });
     }
 
+    /// For a host that is fenced already. It may come back together with its BMC, so it first gets time to be heard.
+    pub fn repeat_off(&mut self, access: BmcAccess, epoch: u64) {
+        let node = access.node.clone();
+        let from = self.asked.get(&node).and_then(|asked| asked.repeat_from);
+        let is_due = from.is_some_and(|from| from <= Instant::now());
+        self.ask(access, epoch, if is_due { Order::Off } else { Order::Look });
+        if let Some(asked) = self.asked.get_mut(&node) {
+            asked.wants_off = true;
+        }
+    }
+
     /// Processes the BMCs' answers.
     pub fn hear(&mut self) {
         let answers = std::mem::take(&mut *self.answers.waiting.lock());
@@ -142,10 +155,12 @@ impl<S: LeaderContext> Bmcs<S> {
             asked.reading = asked.reading.answered(result == Ok(PowerState::Off), began, Instant::now());
             match result {
                 Ok(PowerState::On) if order == Order::On => asked.powered_on = true,
-                Ok(_) | Err(PowerError::Withdrawn) => {}
+                Ok(_) => asked.repeat_from = asked.repeat_from.or(Some(Instant::now() + DAEMON_PATIENCE)),
+                Err(PowerError::Withdrawn) => {}
                 Err(error) => {
                     tracing::warn!(%node, %error, ?order, "its BMC did not carry out the power command");
                     asked.failure = Some(error.to_string());
+                    asked.repeat_from = None;
                 }
             }
         }
@@ -168,13 +183,13 @@ impl<S: LeaderContext> Bmcs<S> {
         pending.is_some_and(|(order, until)| order == Order::Off && until > Instant::now())
     }
 
-    pub fn is_off_deferred(&self, node: &Name, epoch: u64) -> bool {
-        self.asked.get(node).is_some_and(|asked| asked.epoch == epoch && asked.is_off_deferred)
+    pub fn wants_off(&self, node: &Name, epoch: u64) -> bool {
+        self.asked.get(node).is_some_and(|asked| asked.epoch == epoch && asked.wants_off)
     }
 
-    pub fn forget_deferred_off(&mut self, node: &Name) {
+    pub fn forget_off(&mut self, node: &Name) {
         if let Some(asked) = self.asked.get_mut(node) {
-            asked.is_off_deferred = false;
+            asked.wants_off = false;
         }
     }
 

@@ -25,8 +25,8 @@ use pvc_model::change::Collection;
 use pvc_model::command::PowerReport;
 use pvc_model::fence::{
     Blocker, Fence, FencePhase, HEALTHY_FOR, HostLiveness, ORDER_TRANSIT, OnReturn, ProofKind, Verdict,
-    blocker, distrust, inherited_order, is_forced, is_worked_on, may_have_cut_power, proving_guard,
-    unrecorded_order, verdict,
+    blocker, distrust, inherited_order, is_forced, is_worked_on, may_have_cut_power, may_still_power_off,
+    proving_guard, unrecorded_order, verdict,
 };
 use pvc_model::{Command, Name, Node, Timestamp, World, ceph};
 use tokio::time::Instant;
@@ -347,7 +347,7 @@ impl<S: LeaderContext> Fencing<S> {
         let (since, epoch) = (self.stands_since(name, fence), fence.epoch);
         let by_power = fence.proof.as_ref().is_some_and(|proof| proof.kind == ProofKind::Power);
         if node.is_reachable() {
-            self.bmcs.forget_deferred_off(name);
+            self.bmcs.forget_off(name);
             // A heartbeat from before the power-off would count as a return without a boot, and so against the BMC.
             let heard_ago = self.coordinator.heartbeats().heard_ago(name);
             let is_new = node.status.session_began.is_some_and(|began| began >= fence.since)
@@ -380,9 +380,10 @@ impl<S: LeaderContext> Fencing<S> {
             && may_have_cut_power(node, now)
             && distrust(world, node).is_none()
         {
-            if self.bmcs.is_off_deferred(name, epoch) && !self.is_returning(name) {
+            let may_repeat = may_still_power_off(world, node, now) && !self.is_returning(name);
+            if self.bmcs.wants_off(name, epoch) && may_repeat {
                 // Ceph was faster than the BMC. Its proof ends neither a frozen host nor the guests of one that is cut off.
-                self.bmcs.ask(BmcAccess::of(node)?, epoch, Order::Off);
+                self.bmcs.repeat_off(BmcAccess::of(node)?, epoch);
             } else if self.inherited.contains_key(name) {
                 // Only the former leader has heard what became of its order.
                 self.bmcs.ask(BmcAccess::of(node)?, epoch, Order::Look);
