@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use crate::hardware_version::has_qemu_7;
-use crate::node::{Node, NodeFacts};
+use crate::name::Name;
+use crate::node::{Node, NodeFacts, NodeRole};
 use crate::vm::{Vm, VmSpec};
 use crate::world::World;
 
@@ -99,15 +100,22 @@ pub fn rank(model: &str) -> Option<usize> {
     MODELS.iter().position(|known| *known == model)
 }
 
-/// The processor for a VM that is about to start.
-pub fn choose(world: &World, spec: &VmSpec) -> Baseline {
+/// The processor for a VM that is about to start. `placed`: its node.
+pub fn choose(world: &World, spec: &VmSpec, placed: Option<&Name>) -> Baseline {
     if !spec.cpu_model.is_empty() || !spec.raw_xml.is_empty() {
         return Baseline::default();
     }
-    if spec.node_limit.is_empty() {
-        return world.common.cpu.get_or_init(|| of_allowed_nodes(world, spec).unwrap_or_default()).clone();
+    let also = placed.filter(|name| world.nodes.get(*name).is_some_and(|node| only_coordinates(node)));
+    let baseline = || of_allowed_nodes(world, spec, also).unwrap_or_default();
+    if spec.node_limit.is_empty() && also.is_none() {
+        return world.common.cpu.get_or_init(baseline).clone();
     }
-    of_allowed_nodes(world, spec).unwrap_or_default()
+    baseline()
+}
+
+/// No VM moves to such a node. A hypervisor that is not schedulable has no other purpose than to take VMs again.
+fn only_coordinates(node: &Node) -> bool {
+    node.spec.role == NodeRole::Coordinator && !node.spec.schedulable
 }
 
 /// Whether `target` may be unable to run the VM. `source`: the source host of a live migration. None: a cold start.
@@ -148,13 +156,15 @@ pub(crate) fn vendors_differ(source: &NodeFacts, target: &NodeFacts) -> bool {
     !source.cpu.is_empty() && !target.cpu.is_empty() && is_amd(source) != is_amd(target)
 }
 
-fn of_allowed_nodes(world: &World, spec: &VmSpec) -> Option<Baseline> {
+/// `also`: it counts although it only coordinates.
+fn of_allowed_nodes(world: &World, spec: &VmSpec, also: Option<&Name>) -> Option<Baseline> {
     let may_run = |node: &&Node| {
         let allowed = spec.node_limit.is_empty() || spec.node_limit.contains(&node.meta.name);
         let facts = &node.status.facts;
         // A broken host that has not reported its processor must not take the common model from the others.
         let is_unknown = facts.cpu.is_empty() && !facts.problem.is_empty();
-        allowed && !is_unknown && node.limits_guest_hardware()
+        let takes_it = !only_coordinates(node) || also == Some(&node.meta.name);
+        allowed && takes_it && !is_unknown && node.limits_guest_hardware()
     };
     let nodes = world.nodes.values().map(|node| &**node).filter(may_run);
     let hosts: Vec<&NodeFacts> = nodes.map(|node| &node.status.facts).collect();
@@ -174,6 +184,7 @@ fn of_allowed_nodes(world: &World, spec: &VmSpec) -> Option<Baseline> {
 mod tests {
     use super::*;
     use crate::testing::{Cluster, name, spec};
+    use crate::vm::Placement;
 
     fn host(cpu: &str, models: &[&str]) -> NodeFacts {
         let cpu_models = models.iter().map(|model| (*model).to_owned()).collect();
@@ -191,7 +202,7 @@ mod tests {
             for (node, facts) in names.iter().zip(hosts) {
                 c.tells_facts(node, NodeFacts::clone(facts));
             }
-            choose(&c.world, spec).model
+            choose(&c.world, spec, None).model
         };
         assert_eq!(chosen(&[&haswell, &haswell], &spec()), "", "the host's own");
         assert_eq!(chosen(&[&haswell, &skylake, &skylake], &spec()), "Haswell-noTSX");
@@ -203,6 +214,31 @@ mod tests {
         assert_eq!(chosen(&[&haswell, &skylake, &skylake], &limited), "");
         let own = VmSpec { cpu_model: "Penryn".into(), ..spec() };
         assert_eq!(chosen(&[&haswell, &skylake], &own), "");
+    }
+
+    #[test]
+    fn a_coordinator_that_takes_no_vms_counts_only_for_its_own() {
+        for (role, expected) in [(NodeRole::Coordinator, ""), (NodeRole::Hypervisor, "Nehalem")] {
+            let mut cluster = Cluster::of(&["hv1", "hv2", "old"]);
+            for node in ["hv1", "hv2"] {
+                cluster.tells_facts(node, host("Skylake 34", &["Nehalem", "Skylake-Server"]));
+            }
+            cluster.tells_facts("old", host("Nehalem 12", &["Nehalem"]));
+            cluster.create("new");
+            let mut resident = cluster.vm("new");
+            resident.placement = Some(Placement { node: name("old"), epoch: 1 });
+            let mut old = Node::clone(&cluster.world.nodes[&name("old")]);
+            old.status.facts.machines = ["pc-i440fx-7.2".to_owned()].into();
+            old.spec.role = role;
+            old.spec.schedulable = false;
+            cluster.world.put(crate::Object::Node(old));
+            let model = |mut vm: Vm| {
+                vm.order_boot(&cluster.world);
+                vm.cpu.model
+            };
+            assert_eq!(model(cluster.vm("new")), expected);
+            assert_eq!(model(resident), "Nehalem");
+        }
     }
 
     #[test]
@@ -232,6 +268,6 @@ mod tests {
         c.tells_facts("hv1", with("Broadwell 12", &["flush-l1d", "md-clear", "ssbd"]));
         c.tells_facts("hv2", with("Broadwell 34", &["md-clear", "ssbd"]));
         let flags = vec!["md-clear".to_owned(), "ssbd".to_owned()];
-        assert_eq!(choose(&c.world, &spec()), Baseline { model: "Broadwell".into(), flags });
+        assert_eq!(choose(&c.world, &spec(), None), Baseline { model: "Broadwell".into(), flags });
     }
 }

@@ -18,9 +18,10 @@ const DEFAULT_QUEUES_MAX: u32 = 8;
 /// The version for a new VM.
 pub fn for_new_vm(world: &World) -> u32 {
     let has_newer_qemu = |host: &NodeFacts| host.hypervisor.contains("QEMU ") && !has_qemu_7(host);
+    let mut hosts = world.nodes.values().filter(|node| node.can_have_guests()).peekable();
     if world.level() < feature::HARDWARE_VERSIONS {
         0
-    } else if !world.nodes.is_empty() && world.nodes.values().all(|node| has_newer_qemu(&node.status.facts)) {
+    } else if hosts.peek().is_some() && hosts.all(|node| has_newer_qemu(&node.status.facts)) {
         DEBIAN_13
     } else {
         TUNED
@@ -97,6 +98,15 @@ mod tests {
         assert_eq!(create(&mut cluster(["QEMU 10.0.2", "QEMU 10.0.2"])), DEBIAN_13);
         assert_eq!(create(&mut cluster(["QEMU 10.0.2", "QEMU 7.2.22"])), TUNED);
         assert_eq!(create(&mut cluster(["QEMU 10.0.2", "unknown"])), TUNED);
+    }
+
+    #[test]
+    fn a_coordinator_of_another_architecture_does_not_count() {
+        let mut cluster = cluster(["QEMU 10.0.2", "unknown"]);
+        let mut witness = Node::clone(&cluster.world.nodes[&name("hv2")]);
+        witness.spec.schedulable = false;
+        cluster.world.put(Object::Node(witness));
+        assert_eq!(create(&mut cluster), DEBIAN_13);
     }
 
     #[test]

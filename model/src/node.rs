@@ -179,10 +179,14 @@ pub struct Node {
 }
 
 impl Node {
-    /// Whether guests must fit this host. A coordinator of another architecture has no machine types, and takes no VMs.
+    /// Whether guests must fit this host.
     pub(crate) fn limits_guest_hardware(&self) -> bool {
-        self.status.reachability != Reachability::NeverSeen
-            && (self.spec.schedulable || !self.status.facts.machines.is_empty())
+        self.status.reachability != Reachability::NeverSeen && self.can_have_guests()
+    }
+
+    /// A coordinator of another architecture has no machine types, and takes no VMs.
+    pub(crate) fn can_have_guests(&self) -> bool {
+        self.spec.schedulable || !self.status.facts.machines.is_empty()
     }
 
     pub fn is_reachable(&self) -> bool {

@@ -257,7 +257,7 @@ impl Vm {
 
     /// Orders a new guest. Its processor is chosen again, because hosts may have joined or changed since the last start.
     pub(crate) fn order_boot(&mut self, world: &World) {
-        self.cpu = cpu::choose(world, &self.spec);
+        self.cpu = cpu::choose(world, &self.spec, self.placement.as_ref().map(|placement| &placement.node));
         self.boot_generation += 1;
     }
 

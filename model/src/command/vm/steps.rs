@@ -276,8 +276,8 @@ fn by_shutdown(draft: &mut Draft<'_>, task: &Task, vm: &Vm, to: &Name, permanent
         let mut vm = vm.clone();
         let from = vm.placement.as_ref().map(|p| p.node.clone());
         vm.release = false;
-        vm.order_boot(&draft.world);
         place_on(&mut vm, to);
+        vm.order_boot(&draft.world);
         let for_a_while = !permanent && !matches!(task.kind, TaskKind::VmRebalance { .. });
         if let Some(from) = from.filter(|_| for_a_while && vm.migrated_from.as_ref() != Some(to)) {
             remember_home(&mut vm, &from);
