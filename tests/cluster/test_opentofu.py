@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -461,6 +462,23 @@ def test_the_apply_after_an_interrupted_shutdown_waits_for_it(start_cluster):
     tofu.refuses("apply -auto-approve", "waited 2 s for its shutdown")
     pvc("vm stop a --yes")
     tofu.apply()
+
+
+@pytest.mark.long
+def test_the_waits_of_an_apply_share_one_limit(start_cluster):
+    """The shutdown uses 30 of the 40 s, and an address never comes."""
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + ONE_VM.replace("shutdown_grace_seconds = 1", "shutdown_grace_seconds = 30\n allow_restart = true"))
+    tofu.apply()
+    tofu.edit("vcpus  = 1", "vcpus = 2")
+    with subprocess.Popen([TOFU, "apply", "-auto-approve"], env=tofu.environment, start_new_session=True) as apply:
+        wait_for("its shutdown", lambda: pvc("vm info a")["status"]["phase"] == "VM_PHASE_SHUTTING_DOWN")
+        os.killpg(apply.pid, signal.SIGINT)
+        assert apply.wait(60) == 1
+    tofu.edit("vcpus = 2", 'vcpus = 2\n wait_for = "ipv4"\n wait_seconds = 40')
+    began = time.monotonic()
+    tofu.refuses("apply -auto-approve", "waited 40 s for ipv4")
+    assert time.monotonic() - began < 52
 
 
 @pytest.mark.long

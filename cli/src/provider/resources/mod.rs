@@ -14,6 +14,7 @@ mod vm_states;
 mod volume;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -58,6 +59,8 @@ pub(super) struct Change {
     /// The object when the cluster had got all settings, for an apply that goes on to wait. The state has the plan even if a later step
     /// fails, and the next refresh finds what has changed since.
     pub stored: Option<Value>,
+    /// What the earlier waits of this apply have used of `wait_seconds`.
+    pub waited: Duration,
     pub diagnostics: Vec<Diagnostic>,
 }
 
@@ -73,6 +76,7 @@ impl Change {
             replacing: Vec::new(),
             is_created: false,
             stored: None,
+            waited: Duration::ZERO,
             diagnostics: Vec::new(),
         }
     }

@@ -56,7 +56,7 @@ impl Resource for Vms {
             Attribute::new(
                 "wait_seconds",
                 Type::Number,
-                "The limit for wait_for, a hot-plug, and an interrupted start or shutdown. Default: 600.",
+                "The limit for wait_for, a hot-plug, and an interrupted start or shutdown together. Default: 600.",
             )
             .unread(),
             Attribute::new(

@@ -161,15 +161,16 @@ fn wait_seconds(change: &Change) -> u64 {
 
 /// The VM when its guest is not shutting down. Until then it counts as running with its old settings: a change that needs it off
 /// would be refused, and a restart would be repeated.
-pub(super) async fn await_shutdown(api: &Api, change: &Change) -> Result<Vm, Failure> {
+pub(super) async fn await_shutdown(api: &Api, change: &mut Change) -> Result<Vm, Failure> {
     let seconds = wait_seconds(change);
     let began = Instant::now();
     loop {
         let vm = present(api, &change.prior).await?;
         if vm.status.as_ref().is_none_or(|status| status.phase() != VmPhase::ShuttingDown) {
+            change.waited += began.elapsed();
             return Ok(vm);
         }
-        if began.elapsed() > Duration::from_secs(seconds) {
+        if change.waited + began.elapsed() > Duration::from_secs(seconds) {
             let detail = format!("waited {seconds} s for its shutdown");
             return Err(Failure::new(Exit::TaskFailed, format!("vm/{}", name(&vm)), detail)
                 .help(format!("pvc vm log {}", name(&vm))));
@@ -191,7 +192,7 @@ fn missing_power(vm: &Vm) -> Option<String> {
 }
 
 /// Waits for `running` and `wait_for`, and until the guest has the changed devices and has released the disks that it has lost.
-pub(super) async fn await_guest(api: &Api, change: &Change, is_to_run: bool) -> Result<(), Failure> {
+pub(super) async fn await_guest(api: &Api, change: &mut Change, is_to_run: bool) -> Result<(), Failure> {
     let planned = &change.planned;
     let plugs = change.is_update() && (changes_devices(change) || change.changes(UNFINISHED));
     let switches = change.is_update() && (change.changes("running") || change.changes(UNFINISHED));
@@ -228,13 +229,16 @@ pub(super) async fn await_guest(api: &Api, change: &Change, is_to_run: bool) -> 
             (None, Some(disk), _) => format!("its guest to release volume {}", disk.volume),
             (None, None, Some(status)) if status.reason.is_empty() => "the hot-plug".to_owned(),
             (None, None, Some(status)) => format!("the hot-plug: {}", status.reason),
-            (None, None, None) if is_ready => return Ok(()),
+            (None, None, None) if is_ready => {
+                change.waited += began.elapsed();
+                return Ok(());
+            }
             (None, None, None) => wanted.to_owned(),
         };
         if has_failed {
             return Err(failure(format!("the cluster has given up {missing}")));
         }
-        if began.elapsed() > Duration::from_secs(seconds) {
+        if change.waited + began.elapsed() > Duration::from_secs(seconds) {
             return Err(failure(format!("waited {seconds} s for {missing}"))
                 .help(format!("pvc vm log {}", name(&vm))));
         }
