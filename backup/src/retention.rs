@@ -3,13 +3,13 @@
 //! What must never happen here: an intact backup expires in favour of one that is damaged, dated in the future, or of another VM.
 
 use std::cmp::Reverse;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use jiff::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use pvc_model::backup::Keep;
 use pvc_proto::internal::v1::Approval;
-use pvc_proto::v1::Backup;
+use pvc_proto::v1::{Backup, BackupDisk};
 use rustic_core::Id;
 
 use crate::catalog::{self, Catalog, Entry};
@@ -30,21 +30,29 @@ impl<'a> Series<'a> {
 }
 
 /// Leaves out the backups of a removed VM that had the same uid, because it was imported from the same source. Those of the newest
-/// one's VM share their name or a volume with a later one. A backup that does not date its volumes counts as one of them.
+/// one's VM share their name or a volume with a later one.
 fn retain_same_vm(newest_first: &mut Vec<&Entry>) {
     let mut names: HashSet<String> = HashSet::new();
-    let mut volumes: HashSet<Timestamp> = HashSet::new();
+    let mut volumes: HashMap<Timestamp, HashSet<String>> = HashMap::new();
     newest_first.retain(|entry| {
-        let disks = entry.backup.disks.iter().filter(|disk| !disk.image);
-        let created: HashSet<Timestamp> =
-            disks.filter_map(|disk| catalog::time_of(disk.create_time).ok()).collect();
-        let is_same = names.is_empty()
-            || names.contains(&entry.backup.subject)
-            || created.is_empty()
-            || !created.is_disjoint(&volumes);
+        // Several VMs may have the same image.
+        let is_vm = entry.backup.subject.starts_with("vm/");
+        let disks = || entry.backup.disks.iter().filter(|disk| !(is_vm && disk.image));
+        let is_known = |disk: &BackupDisk| match catalog::time_of(disk.create_time) {
+            Ok(created) => volumes.contains_key(&created),
+            // Release 0.2.0 dates no volume. Those of a later import may have the same names, but are younger than the backup.
+            Err(_) => volumes
+                .iter()
+                .any(|(created, names)| *created <= entry.snapshot.time && names.contains(&disk.volume)),
+        };
+        let is_same = names.is_empty() || names.contains(&entry.backup.subject) || disks().any(is_known);
         if is_same {
             names.insert(entry.backup.subject.clone());
-            volumes.extend(created);
+            for disk in disks() {
+                if let Ok(created) = catalog::time_of(disk.create_time) {
+                    volumes.entry(created).or_default().insert(disk.volume.clone());
+                }
+            }
         }
         is_same
     });

@@ -204,6 +204,7 @@ impl Run {
         let site = &mut self.sites[0];
         site.vault.subject = name;
         site.vault.uid = UIDS[vm];
+        site.vault.created = Some(1 + vm as i64);
         if self.random.random_ratio(1, 10) {
             site.vault.write(&self.disks[vm], [Input::End(JobMark {})]).unwrap_err();
             return;

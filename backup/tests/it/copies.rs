@@ -70,10 +70,30 @@ fn a_second_import_with_the_same_uuid_expires_nothing_of_the_first() {
         subjects(&source)
     };
     back_up("vm/old", None);
-    assert_eq!(back_up("vm/first", Some(1)), ["vm/first"], "the backup of 0.2.0 does not tell");
+    assert_eq!(back_up("vm/first", Some(1)), ["vm/first"], "its volume existed at the backup of 0.2.0");
     assert_eq!(back_up("vm/second", Some(2)), ["vm/first", "vm/second"]);
     assert_eq!(back_up("vm/renamed", Some(2)), ["vm/first", "vm/renamed"]);
     assert_eq!(back_up("vm/renamed", Some(3)), ["vm/first", "vm/renamed"], "it was restored");
+}
+
+#[test]
+fn an_import_with_the_same_uuid_expires_no_backup_of_0_2_0() {
+    let mut source = Vault::new();
+    let target = Vault::new();
+    let disk = Disk::new(1, MIB, &[(0, 4096)]);
+    source.subject = "vm/removed";
+    source.store(&disk, "1");
+    copy_plan(&source, &target, "1").unwrap();
+    source.subject = "vm/imported";
+    source.created = Some(source.time + 1);
+    for _ in 0..2 {
+        source.store(&disk, "1");
+        copy_plan(&source, &target, "1").unwrap();
+    }
+    for vault in [source, target] {
+        let subjects = Vec::from_iter(vault.backups().into_iter().map(|backup| backup.subject));
+        assert_eq!(subjects, ["vm/removed", "vm/imported"]);
+    }
 }
 
 #[test]
