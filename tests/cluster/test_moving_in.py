@@ -174,6 +174,28 @@ def test_a_rollback_to_a_snapshot_from_before_the_object_map(site: OldSite) -> N
     clear(site)
 
 
+def test_a_rollback_that_ceph_refuses_leaves_the_volume_usable(site: OldSite) -> None:
+    def allow(caps: dict[str, str]) -> None:
+        words = [word for pair in caps.items() for word in pair]
+        subprocess.run(["ceph", "-c", "ceph.conf", "auth", "caps", "client.pvc", *words], check=True, timeout=60)
+
+    write(site, "data", "earlier")
+    site.rbd("snap create --no-progress vms/data@old")
+    write(site, "data", "later")
+    volume("adopt vms/data")
+    volume("snapshot add data spare")
+    (user,) = json.loads(run("ceph -c ceph.conf auth get client.pvc --format json"))
+    allow(user["caps"] | {"osd": "profile rbd-read-only pool=vms"})
+    refused("storage volume snapshot rollback data spare", "not permitted")
+    allow(user["caps"])
+    # After a rollback that may have written, this is refused.
+    volume("snapshot remove data spare")
+    site.hosts.holds("data", "later")
+    volume("snapshot rollback data old")
+    site.hosts.holds("data", "earlier")
+    clear(site)
+
+
 def test_an_import_adopts_images_and_copies_the_rest(site: OldSite) -> None:
     Path("7.conf").write_text(PROXMOX.replace("local:vm-7-disk-0", "ceph:vm-7-disk-0,size=8M\nscsi1: lvm:data"))
     write(site, "vm-7-disk-0", "system")

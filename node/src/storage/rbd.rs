@@ -7,6 +7,7 @@ mod adoption;
 mod parts;
 mod programs;
 mod removal;
+mod rollback;
 mod stream;
 
 use std::collections::BTreeSet;
@@ -189,29 +190,11 @@ impl StorageDriver for RbdStorage {
         &self,
         volume: Uid,
         snapshot: &Name,
-        _: Uid,
+        id: Uid,
         size_bytes: u64,
         work: &Work,
     ) -> Result<(), StorageError> {
-        let (image, name) = (self.image(volume), self.snapshot_of(volume, snapshot.as_str()));
-        if !self.snapshots(volume).await?.iter().any(|found| found.name == *snapshot) {
-            let snapshot = snapshot.clone();
-            return Err(StorageError::NoSuchSnapshot { pool: self.pool.clone(), uid: volume, snapshot });
-        }
-        self.break_locks(&image).await?;
-        // A rollback first resets the object map, and skips the objects that neither map has. After an interrupted one,
-        // objects that are newer than the snapshot would so stay for good.
-        if self.info(&image).await?.is_some_and(|info| info.has("object-map")) {
-            (work.progress)(0, "checking the object map");
-            self.work("check", ["object-map", "rebuild", "--no-progress", &image], work).await?;
-            // Ceph gives the image the snapshot's map as a valid one, even if it is not. That of a snapshot from before
-            // the feature is empty, so the whole image would read as zeroes.
-            if self.info(&name).await?.is_some_and(|info| !info.flags.is_empty()) {
-                self.work("check", ["object-map", "rebuild", "--no-progress", &name], work).await?;
-            }
-        }
-        (work.progress)(50, "rolling back");
-        self.work("roll back", ["snap", "rollback", "--no-progress", &name], work).await?;
+        self.roll_back_image(volume, snapshot, id, work).await?;
         self.resize(volume, size_bytes).await.map(drop)
     }
 
