@@ -24,6 +24,7 @@ const VALID_FOR: Duration = Duration::from_secs(240);
 const STALE_AFTER: SignedDuration = SignedDuration::from_mins(12);
 const STALE_FOR_RESTIC: SignedDuration = SignedDuration::from_mins(30);
 /// A backup outwaits a dead holder. A prune gives up sooner, because backups wait behind it.
+/// The leader has already waited for those of its own cluster.
 const SHARED_WAIT: Duration = Duration::from_secs(3600);
 const EXCLUSIVE_WAIT: Duration = Duration::from_secs(900);
 const LOOK_EVERY: Duration = Duration::from_secs(2);

@@ -5,7 +5,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use pvc_model::backup::DAMAGE_MAX;
 use pvc_model::written::{counted, show_bytes};
-use pvc_proto::internal::v1::{JobResult, VerifyJob};
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{JobMark, JobResult, VerifyJob};
 use pvc_proto::v1::{Backup, DamagedBackup};
 use rustic_core::Id;
 
@@ -108,6 +110,10 @@ pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_
         summary +=
             "; nothing is repaired until each denied file can be read, or is moved out of the repository";
     } else if job.repair && found.has_damage() {
+        if job.asks_first {
+            channel.send(Output::Written(JobMark {}))?;
+            let Input::Approval(_) = channel.receive()? else { return Err(Error::Protocol("no approval")) };
+        }
         // If the repair fails, the findings still count.
         match repair_and_examine(repository, &found, job.parts <= 1, channel) {
             Ok((removed, left)) => {

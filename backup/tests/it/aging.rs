@@ -108,7 +108,11 @@ impl Site {
     }
 
     fn verify(&mut self, part: u32, parts: u32) {
-        let found = self.vault.run(Work::Verify(VerifyJob { part, parts, repair: true }), []).unwrap().0;
+        let found = self
+            .vault
+            .run(Work::Verify(VerifyJob { part, parts, repair: true, asks_first: false }), [])
+            .unwrap()
+            .0;
         self.vault.note(&found);
         self.take_inventory();
     }
@@ -120,6 +124,7 @@ impl Site {
                 part: day % VERIFY_DAYS,
                 parts: VERIFY_DAYS,
                 repair: true,
+                asks_first: false,
             }));
         }
         self.verify(day % VERIFY_DAYS, VERIFY_DAYS);

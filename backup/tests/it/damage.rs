@@ -8,8 +8,9 @@ use std::path::Path;
 use pvc_backup::Error;
 use pvc_model::backup::DAMAGE_MAX;
 use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::job_output::Output;
-use pvc_proto::internal::v1::{FetchJob, JobMark, VerifyJob};
+use pvc_proto::internal::v1::{Approval, FetchJob, JobMark, VerifyJob};
 
 use crate::vault::{Disk, MIB, Vault, copy_tree, files_in, flip_a_bit, make_unreadable};
 
@@ -127,7 +128,7 @@ fn a_new_backup_relies_on_no_damaged_tree() {
     let hit = vault.store(&disk, "");
     let trees = vault.files("data").pop().unwrap();
     fs::write(&trees, vec![0; fs::read(&trees).unwrap().len()]).unwrap();
-    let no_pack = VerifyJob { part: 1, parts: 1, repair: true };
+    let no_pack = VerifyJob { part: 1, parts: 1, repair: true, asks_first: false };
     vault.note(&vault.run(Work::Verify(no_pack), []).unwrap().0);
     assert_eq!(vault.access.damaged_backups, [hit.as_str()]);
 
@@ -312,7 +313,7 @@ fn an_unreadable_pack_stays_if_the_other_copy_is_corrupt() {
     vault.note(&vault.verify(false));
     add_a_rotten_copy(&mut vault, &disk);
 
-    let no_other_pack = VerifyJob { part: 30, parts: 30, repair: true };
+    let no_other_pack = VerifyJob { part: 30, parts: 30, repair: true, asks_first: false };
     assert_eq!(vault.run(Work::Verify(no_other_pack), []).unwrap().0.damaged_files.len(), 2);
     fs::remove_file(&pack).expect("nothing has deleted it");
     fs::write(pack, content).unwrap();
@@ -356,6 +357,31 @@ fn a_password_that_was_replaced_is_named_and_not_added_again() {
 }
 
 #[test]
+fn a_verification_asks_only_before_a_repair_and_holds_no_lock_meanwhile() {
+    let mut vault = Vault::new();
+    vault.store(&full_disk(2), "");
+    let asks = || {
+        let mut has_asked = false;
+        let watch = |output| match output {
+            Output::Written(_) => {
+                assert!(files_in(&vault.path().join("locks")).is_empty());
+                has_asked = true;
+            }
+            Output::Progress(progress) => assert!(has_asked || progress.text != "repairing"),
+            _ => {}
+        };
+        let job = VerifyJob { part: 0, parts: 1, repair: true, asks_first: true };
+        let found =
+            vault.run_watched(Work::Verify(job), [Input::Approval(Approval::default())], watch).unwrap();
+        assert_eq!(found.summary.contains("removed"), has_asked, "{}", found.summary);
+        has_asked
+    };
+    assert!(!asks());
+    flip_a_bit(&vault.files("data")[0]);
+    assert!(asks());
+}
+
+#[test]
 fn findings_outlast_a_repair_that_fails() {
     let mut vault = Vault::new();
     let id = vault.store(&full_disk(2), "");
@@ -367,7 +393,11 @@ fn findings_outlast_a_repair_that_fails() {
         }
     };
     let found = vault
-        .run_watched(Work::Verify(VerifyJob { part: 0, parts: 1, repair: true }), [], lose_the_lock)
+        .run_watched(
+            Work::Verify(VerifyJob { part: 0, parts: 1, repair: true, asks_first: false }),
+            [],
+            lose_the_lock,
+        )
         .unwrap();
     assert!(found.summary.contains("the repair has failed"), "{}", found.summary);
     assert_eq!(found.damaged_backups[0].id, id);
@@ -384,7 +414,7 @@ fn nothing_relies_on_damage_that_a_full_list_leaves_out() {
     assert_eq!(vault.path().join(damage.pack), pack);
 
     vault.access.damaged_files = (0..DAMAGE_MAX).map(|number| format!("data/00/{number:064x}")).collect();
-    let no_pack = VerifyJob { part: 1, parts: 1, repair: false };
+    let no_pack = VerifyJob { part: 1, parts: 1, repair: false, asks_first: false };
     assert_eq!(vault.run(Work::Verify(no_pack), []).unwrap().0.damaged_files.len(), 1);
     let again = vault.store(&disk, "");
     vault.has(&again, &disk);
@@ -397,7 +427,7 @@ fn a_pack_in_the_wrong_folder_is_missing() {
     let pack = vault.files("data").remove(0);
     let misplaced = vault.path().join("data").join(pack.file_name().unwrap());
     fs::rename(&pack, &misplaced).unwrap();
-    let no_pack = VerifyJob { part: 1, parts: 1, repair: false };
+    let no_pack = VerifyJob { part: 1, parts: 1, repair: false, asks_first: false };
     assert_eq!(vault.run(Work::Verify(no_pack), []).unwrap().0.damaged_backups.len(), 1);
     fs::copy(misplaced, pack).unwrap();
     assert_eq!(vault.verify(false).damaged_files, [""; 0]);
@@ -468,7 +498,9 @@ fn a_denied_pack_does_not_hide_the_damage_of_another() {
     let rotten = vault.store(&Disk::new(2, MIB, &[(0, MIB)]), "");
     let packs = vault.files("data");
     fs::set_permissions(&packs[0], Permissions::from_mode(0o000)).unwrap();
-    let verify = || vault.run_unprivileged(Work::Verify(VerifyJob { part: 0, parts: 1, repair: true }));
+    let verify = || {
+        vault.run_unprivileged(Work::Verify(VerifyJob { part: 0, parts: 1, repair: true, asks_first: false }))
+    };
     flip_a_bit(&packs[1]);
     let Some(Output::Result(found)) = verify() else { panic!("no findings") };
     assert_eq!(Vec::from_iter(found.damaged_backups.iter().map(|backup| &backup.id)), [&rotten]);
@@ -484,7 +516,7 @@ fn a_denied_pack_does_not_hide_the_damage_of_another() {
 
 #[test]
 fn no_new_backup_relies_on_a_denied_pack_and_no_old_one_counts_as_damaged() {
-    let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: true });
+    let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: true, asks_first: false });
     for folders in [&["data"][..], &["data", "index"], &["data", "index", "snapshots", "receipts", "keys"]] {
         let mut vault = Vault::new();
         let disk = Disk::new(1, MIB, &[(0, MIB)]);
@@ -522,7 +554,7 @@ fn a_denied_index_file_does_not_hide_a_damaged_backup() {
     fs::set_permissions(&vault.files("index")[0], Permissions::from_mode(0o000)).unwrap();
     let rotten = vault.store(&Disk::new(2, 2 * MIB, &[(0, 2 * MIB)]), "");
     flip_a_bit(&vault.files("data")[0]);
-    let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: false });
+    let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: false, asks_first: false });
     let Some(Output::Result(found)) = vault.run_unprivileged(verify) else { panic!("no findings") };
     assert_eq!(Vec::from_iter(found.damaged_backups.iter().map(|backup| &backup.id)), [&rotten]);
 }
@@ -537,7 +569,7 @@ fn a_pack_that_is_denied_with_its_index_does_not_hide_a_damaged_backup() {
         let rotten = vault.store(&Disk::new(2, 2 * MIB, &[(0, 2 * MIB)]), "");
         flip_a_bit(&vault.files("data")[0]);
         denied.iter().for_each(|file| fs::set_permissions(file, Permissions::from_mode(0o000)).unwrap());
-        let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: false });
+        let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: false, asks_first: false });
         let Some(Output::Result(found)) = vault.run_unprivileged(verify) else { panic!("no findings") };
         assert_eq!(Vec::from_iter(found.damaged_backups.iter().map(|backup| &backup.id)), [&rotten]);
     }
@@ -552,7 +584,7 @@ fn a_damaged_backup_stays_damaged_while_its_pack_is_denied() {
     let before = vault.verify(false);
     vault.note(&before);
     fs::set_permissions(&pack, Permissions::from_mode(0o000)).unwrap();
-    let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: false });
+    let verify = Work::Verify(VerifyJob { part: 0, parts: 1, repair: false, asks_first: false });
     let Some(Output::Result(found)) = vault.run_unprivileged(verify) else { panic!("no findings") };
     assert_eq!(found.damaged_backups.len(), 1);
     assert_eq!(found.denied_files, before.damaged_files);

@@ -113,7 +113,7 @@ fn a_repair_spares_a_served_backup_that_is_removed_meanwhile() {
             vault.run(Work::Remove(id.clone()), []).unwrap();
         }
     };
-    let repair = Work::Verify(VerifyJob { part: 0, parts: 1, repair: true });
+    let repair = Work::Verify(VerifyJob { part: 0, parts: 1, repair: true, asks_first: false });
     let found = vault.run_watched(repair, [], remove).unwrap();
     assert!(found.summary.contains("which reads the removed backup"), "{}", found.summary);
     assert!(pack.exists());

@@ -311,7 +311,7 @@ impl Vault {
     }
 
     pub fn verify(&self, repair: bool) -> JobResult {
-        self.run(Work::Verify(VerifyJob { part: 0, parts: 1, repair }), []).unwrap().0
+        self.run(Work::Verify(VerifyJob { part: 0, parts: 1, repair, asks_first: false }), []).unwrap().0
     }
 
     pub fn prune(&self) -> Result<JobResult> {

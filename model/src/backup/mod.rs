@@ -5,6 +5,7 @@
 //! ```
 //! `command::backup` decides about each arrow. The leader runs the job of each task that [has one](BackupTask::has_job).
 
+pub mod exclusion;
 pub mod expiry;
 mod keep;
 mod maintenance;

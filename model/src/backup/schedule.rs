@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::exclusion::is_reserved;
 use super::{BackupPlan, Maintenance, Repository, Slots, Work};
 use crate::command::{BackupCommand, task_snapshot};
 use crate::task::TaskKind;
@@ -65,10 +66,6 @@ pub fn left_by_pause<'w>(world: &'w World, paused: &'w BackupPlan) -> impl Itera
     })
 }
 
-fn is_pruned(world: &World, repository: &Name) -> bool {
-    world.backup_tasks().any(|(_, job)| job.work == Work::Prune && job.repository == *repository)
-}
-
 /// One pass. `is_accepted`: a VM that migrates, for example, waits for a later one.
 pub fn due_commands(
     world: &World,
@@ -84,7 +81,7 @@ pub fn due_commands(
         let command = BackupCommand::Begin { repository: repository.meta.name.clone(), work }.into();
         if is_accepted(&command) {
             commands.push(command);
-            // A backup would get the repository's lock first, and may keep it for longer than a prune waits.
+            // A backup would get the repository's lock first, and the prune would have to wait for it.
             unhindered.retain(|(plan, _)| !is_prune || plan.spec.repository != repository.meta.name);
         }
     }
@@ -113,7 +110,7 @@ pub(crate) fn due_backups(
         *running.entry(node_of(task.subject.uid())).or_default() += 1;
     }
     let mut due = Vec::new();
-    for (plan, slots) in plans.iter().filter(|(plan, _)| !is_pruned(world, &plan.spec.repository)) {
+    for (plan, slots) in plans.iter().filter(|(plan, _)| !is_reserved(world, &plan.spec.repository)) {
         for object in covered(world, plan) {
             let series = world.series_of_plan(object.meta().uid, plan);
             if plan.is_due(*slots, object.meta(), series, now) {
@@ -173,7 +170,7 @@ pub(crate) fn due_copy(world: &World, plan: &BackupPlan, now: Timestamp) -> Opti
         runs.is_some_and(|runs| runs.is_retry_due(&Maintenance::Copy { plan: name.clone() }, now));
     let is_due = has_news && has_waited || is_retried;
     let work = Work::Copy { from: plan.spec.repository.clone(), plan: Some(name.clone()) };
-    (is_due && !is_pruned(world, target))
+    (is_due && !is_reserved(world, target))
         .then(|| BackupCommand::Begin { repository: target.clone(), work }.into())
 }
 

@@ -88,6 +88,7 @@ pub enum Boot {
 
 impl Work {
     pub const TRANSFER_STAGE: u32 = 1;
+    pub const REPAIR_STAGE: u32 = 1;
     /// The stages of a restore.
     pub const COPY_STAGE: u32 = 0;
     pub const REPLACE_STAGE: u32 = 1;
@@ -95,6 +96,10 @@ impl Work {
     pub const START_STAGE: u32 = 3;
     pub const CHECK_STAGE: u32 = 4;
     pub const CLEANUP_STAGE: u32 = 5;
+
+    pub(crate) fn may_repair(&self) -> bool {
+        matches!(self, Work::Verify { repair: true, .. } | Work::Undelete)
+    }
 
     pub fn test(&self) -> Option<&TestRun> {
         match self {
@@ -145,11 +150,12 @@ impl Work {
             Work::Restore { .. } => &["prepare", "replace", "firmware", "start", "check", "clean up"],
             Work::Remove { .. } | Work::RemoveMatching(_) => &["remove"],
             Work::Open => &["open"],
-            Work::Verify { .. } => &["verify"],
+            Work::Verify { repair: false, .. } => &["verify"],
+            Work::Verify { repair: true, .. } => &["verify", "repair"],
             Work::Prune => &["prune"],
             Work::Copy { .. } => &["copy"],
             Work::ExtendLocks => &["lock"],
-            Work::Undelete => &["undelete"],
+            Work::Undelete => &["undelete", "repair"],
             Work::SaveCluster => &["transfer"],
             Work::RestoreCluster(restore) if restore.rehearsal.is_some() => &["boot", "hold", "clean up"],
             Work::RestoreCluster(_) => &["restore"],

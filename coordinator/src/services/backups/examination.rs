@@ -19,7 +19,7 @@ use crate::services::shared::Shared;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(300);
 /// No pack is in this part, so the job reads only the trees, and the packs that are known to be damaged.
-const TREES_ONLY: VerifyJob = VerifyJob { part: 1, parts: 1, repair: false };
+const TREES_ONLY: VerifyJob = VerifyJob { part: 1, parts: 1, repair: false, asks_first: false };
 
 /// The last backups that began before this time. Later ones know of the damage.
 fn begun_before(world: &World, repository: &Name, time: Timestamp) -> BTreeSet<String> {

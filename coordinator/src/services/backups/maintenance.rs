@@ -1,7 +1,9 @@
 //! The work of the tasks that verify, prune or copy a whole repository.
 
-use pvc_model::backup::{BackupPlan, Damage, GoodBackup, LastCopy, Repository, expiry};
-use pvc_model::command::BackupOutcome;
+use std::time::Duration;
+
+use pvc_model::backup::{BackupPlan, Damage, GoodBackup, LastCopy, Repository, exclusion, expiry};
+use pvc_model::command::{BackupCommand, BackupOutcome};
 use pvc_model::written::counted;
 use pvc_model::{Name, World};
 use pvc_proto::convert::wire_time;
@@ -9,12 +11,17 @@ use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::{Approval, CopyPlanJob, JobMark, JobResult, VerifyJob};
 use pvc_proto::v1::{Backup, DamagedBackup};
+use tokio::time::sleep;
 use tonic::Status;
 
+use super::driver::submit;
 use super::job::Job;
-use super::{catalog, create, inventory, job, secrets};
+use super::{catalog, create, inventory, secrets};
+use crate::core::Progress;
 use crate::services::shared::{Shared, refuse};
 use crate::services::vm::host::fresh;
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) struct Run<'a> {
     pub shared: &'a Shared,
@@ -37,17 +44,51 @@ fn last_copy(backup: &Backup) -> Option<LastCopy> {
 }
 
 impl Run<'_> {
-    async fn job(&self, work: Work) -> Result<JobResult, Status> {
-        Ok(job::run(self.shared, self.repository, work, Some(self.task)).await?.result)
+    async fn start(&self, work: Work) -> Result<Job<'_>, Status> {
+        let shared = self.shared;
+        Job::start(shared, &shared.core.world(), &shared.node, self.repository, work, Some(self.task)).await
+    }
+
+    /// Plans begin no further backup meanwhile, so the exclusive lock becomes free.
+    async fn await_writers(&self) {
+        loop {
+            let world = self.shared.core.world();
+            let Some(writer) = exclusion::awaited_writer(&world, self.task, self.shared.wall_now()) else {
+                return;
+            };
+            let text = format!("waits for task {writer}");
+            self.shared.core.heartbeats().set_progress(Progress {
+                task: self.task.clone(),
+                percent: 0,
+                text,
+            });
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn set_repairing(&self, is_repairing: bool) -> Result<(), Status> {
+        submit(self.shared, BackupCommand::SetRepairing { task: self.task.clone(), is_repairing })
+            .await
+            .map(drop)
     }
 
     /// `preface`: the beginning of the task's message.
     pub async fn verify(&self, daily: bool, repair: bool, preface: &str) -> Result<BackupOutcome, Status> {
         let name = &self.repository.meta.name;
+        // An earlier attempt may have come as far as the repair. Backups must not wait while all is read again.
+        self.set_repairing(false).await?;
         inventory::take(self.shared, name).await?;
         let parts = if daily { self.repository.spec.verify_days() } else { 1 };
         let part = self.repository.status.verified_parts % parts;
-        let found = self.job(Work::Verify(VerifyJob { part, parts, repair })).await?;
+        let mut job = self.start(Work::Verify(VerifyJob { part, parts, repair, asks_first: true })).await?;
+        let mut outputs = job.collect().await?;
+        if outputs.awaits_approval {
+            self.set_repairing(true).await?;
+            self.await_writers().await;
+            job.send(Input::Approval(Approval::default())).await;
+            outputs = job.collect().await?;
+        }
+        let found = outputs.result;
         if repair {
             // It may have deleted a corrupt snapshot file. A failure here must not lose the findings.
             drop(inventory::take(self.shared, name).await);
@@ -79,6 +120,7 @@ impl Run<'_> {
     }
 
     pub async fn prune(&self) -> Result<BackupOutcome, Status> {
+        self.await_writers().await;
         let missing = inventory::take(self.shared, &self.repository.meta.name).await?;
         if missing > 0 {
             return Ok(BackupOutcome::Failed(format!(
@@ -86,15 +128,11 @@ impl Run<'_> {
                 counted(missing, "backup")
             )));
         }
-        let shared = self.shared;
-        let work = Work::Prune(JobMark {});
-        let mut job =
-            Job::start(shared, &shared.core.world(), &shared.node, self.repository, work, Some(self.task))
-                .await?;
+        let mut job = self.start(Work::Prune(JobMark {})).await?;
         let mut outputs = job.collect().await?;
         // The program of an earlier release does not ask.
         if outputs.awaits_approval {
-            let in_use = expiry::in_use(&fresh(shared).await?, &self.repository.meta.name);
+            let in_use = expiry::in_use(&fresh(self.shared).await?, &self.repository.meta.name);
             job.send(Input::Approval(Approval { in_use, ..Approval::default() })).await;
             outputs = job.collect().await?;
         }

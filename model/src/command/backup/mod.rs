@@ -113,6 +113,11 @@ pub enum BackupCommand {
         name: Name,
         inventory: Inventory,
     },
+    /// The verification of this task has found damage, and needs the repository alone. False: it begins again.
+    SetRepairing {
+        task: Name,
+        is_repairing: bool,
+    },
     /// Gives the VM of an in-place restore its new disks, and these settings.
     Replace {
         task: Name,
@@ -232,6 +237,10 @@ pub(super) fn decide(
         Opened { task, id, secrets } => {
             Ok(advance(world, task, context, |draft, _, job| repository::opened(draft, job, id, secrets)))
         }
+        SetRepairing { task, is_repairing } => Ok(advance(world, task, context, |draft, task, job| {
+            let stage = if *is_repairing && job.work.may_repair() { Work::REPAIR_STAGE } else { 0 };
+            draft.set_stage(&task.meta.name, stage, &task.message);
+        })),
         Replace { task, vm } => {
             Ok(advance(world, task, context, |draft, task, job| restore::replace(draft, task, job, vm)))
         }

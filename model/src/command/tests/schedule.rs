@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::backups::{back_up, end, with_repository};
 use super::pairs::hosts;
 use super::saved_vms::{MIB, begin, settle};
+use crate::backup::exclusion::awaited_writer;
 use crate::backup::schedule::{covered, due_backups, due_commands, due_copy, due_maintenance, hindrance};
 use crate::backup::{
     BackupPlan, DAY_SECONDS, GoodBackup, Inventory, Maintenance, MissingBackup, PlanCopy, PlanSpec,
@@ -380,6 +381,40 @@ fn no_backup_begins_together_with_a_prune() {
         cluster.ok(commands[0].clone());
         while hosts::act(&mut cluster) {}
     }
+}
+
+#[test]
+fn backups_wait_for_a_repair_but_not_for_its_verification() {
+    let mut cluster = with_plan();
+    let slot = cluster.now;
+    let task = begin(&mut cluster, start(VERIFY));
+    let repairs = |is_repairing| BackupCommand::SetRepairing { task: task.clone(), is_repairing }.into();
+    assert_eq!(cluster.ok(repairs(false)), 0);
+    cluster.ok(repairs(true));
+    assert_eq!(cluster.world.tasks[&task].stage_name(), "repair");
+    assert_eq!(begin_due(&mut cluster, slot), "");
+    cluster.ok(repairs(false));
+    assert_eq!(begin_due(&mut cluster, slot), "a b");
+}
+
+#[test]
+fn a_prune_waits_for_a_running_backup_unless_that_takes_too_long() {
+    let mut cluster = with_plan();
+    let backup = begin(&mut cluster, back_up());
+    let began = cluster.now;
+    let prune = begin(&mut cluster, start(Work::Prune));
+    let awaited = |cluster: &Cluster, hours| {
+        awaited_writer(&cluster.world, &prune, Timestamp(began + hours * HOUR)).cloned()
+    };
+    assert!(cluster.world.tasks[&backup].stage < Work::TRANSFER_STAGE);
+    assert_eq!(awaited(&cluster, 0), Some(backup.clone()), "it will write after its snapshot");
+    settle(&mut cluster, &backup);
+    assert_eq!(
+        [1, 5, 7].map(|hours| awaited(&cluster, hours)),
+        [Some(backup.clone()), Some(backup.clone()), None]
+    );
+    cluster.ok(end(&backup, BackupOutcome::Failed("why".into())));
+    assert_eq!(awaited(&cluster, 1), None, "it only cleans up");
 }
 
 #[test]
