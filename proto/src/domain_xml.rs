@@ -23,7 +23,7 @@ use quick_xml::reader::Reader;
 
 pub use self::copy::adapt_copy;
 pub use self::files::{Place, XmlContext};
-pub use self::isolate::isolate;
+pub use self::isolate::{drop_foreign_disks, isolate};
 pub use self::numa::{check_numa, size_bytes};
 pub use self::operator::boot_needs_admin;
 pub use self::printed::print;

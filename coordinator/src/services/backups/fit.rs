@@ -13,7 +13,7 @@ use pvc_model::written::listed;
 use pvc_model::{Name, Rejection, Uid, Vm, World, feature};
 use pvc_proto::call::Reflected as _;
 use pvc_proto::convert::{FieldPath, vm_spec};
-use pvc_proto::v1;
+use pvc_proto::{domain_xml, v1};
 use tonic::Status;
 
 use super::catalog::time_of;
@@ -87,6 +87,10 @@ impl Fitting<'_> {
     fn adapt(&self, subject: &str, spec: &mut v1::VmSpec) -> Result<Vec<Nic>, Status> {
         let root = FieldPath::new(subject);
         let at = root.field("spec");
+        let is_test = matches!(self.options.boot, Boot::Test(_));
+        if is_test && !spec.raw_xml.is_empty() {
+            spec.raw_xml = domain_xml::drop_foreign_disks(&at, &spec.raw_xml).map_err(refuse)?;
+        }
         if self.options.is_copy {
             let old = name("vm", "subject", self.backup.subject.trim_start_matches("vm/"))?;
             let copy = rename(&at, spec, &old, self.name).map_err(refuse)?;
@@ -94,7 +98,7 @@ impl Fitting<'_> {
                 document::adapt_copy(self.restorer.shared, &at, spec, &copy).map_err(refuse)?;
             }
         }
-        if !matches!(self.options.boot, Boot::Test(_)) {
+        if !is_test {
             return Ok(Vec::new());
         }
         let nics = vm_spec(&at, spec).map_err(refuse)?.nics;
