@@ -182,6 +182,7 @@ impl Restorer<'_> {
                 name = disk.volume.clone();
                 let own_uid = backup.subject_uid.parse().ok().filter(|_| !is_vm && !options.is_copy);
                 let mut uid = options.volume_uid.or(own_uid);
+                let image = backup.disks[index].image;
                 if let Some(wanted) = uid
                     && !is_vacant(self.shared, &world, &disk.pool, wanted).await
                 {
@@ -194,10 +195,12 @@ impl Restorer<'_> {
                 let saved = options.state.as_ref().zip(uid);
                 let first_uid =
                     saved.and_then(|(state, uid)| state.volumes_with_uid(uid).next()?.status.first_uid);
+                // By that, a repeated restore of the cluster knows the image. Otherwise it would bring it again under another name.
+                let first_uid = first_uid.or(options.volume_uid.filter(|_| image && uid.is_none()));
                 let known = options.state.as_deref().unwrap_or(&world);
                 let object = backup.subject_uid.parse().ok().map(|uid| known.present_uid(uid));
                 let node = options.volume_uid.or(object).and_then(|object| node_of(known, object));
-                RestoreTarget::NewVolume { image: backup.disks[index].image, uid, first_uid, node }
+                RestoreTarget::NewVolume { image, uid, first_uid, node }
             };
             disks = vec![disk];
         }

@@ -59,7 +59,7 @@ pub enum Target {
     NewVolume {
         image: bool,
         uid: Option<Uid>,
-        /// If it had moved: the uid in its backups.
+        /// If it had moved: the uid in its backups. If an image can't keep its uid: that one.
         first_uid: Option<Uid>,
         /// In a local pool: where it should be.
         node: Option<Name>,
@@ -247,6 +247,10 @@ fn new_volume(
         worker::give_worker(&draft.world, &mut volume);
         draft.put_volume(volume);
         file.volume = Some((plan.name.clone(), uid));
+    } else if image && first_uid.is_some() {
+        let mut volume = Volume::clone(&draft.world.volumes[&plan.name]);
+        volume.status.first_uid = first_uid;
+        draft.put_volume(volume);
     }
     let subject = Subject::Volume { uid: draft.world.volumes[&plan.name].meta.uid, name: plan.name.clone() };
     let task =

@@ -102,6 +102,17 @@ fn a_volume_that_moves_keeps_the_uid_of_its_backups_and_no_restore_takes_that() 
 }
 
 #[test]
+fn an_image_that_gets_a_new_uid_is_known_by_its_old_one() {
+    let mut cluster = with_repository();
+    let old = Uid::from_random(UID);
+    let target = RestoreTarget::NewVolume { image: true, uid: None, first_uid: Some(old), node: None };
+    cluster.ok(restore(plan("backup", target)));
+    let new = cluster.world.volumes[&name("r")].meta.uid;
+    assert_ne!(new, old);
+    assert_eq!(cluster.world.present_uid(old), new);
+}
+
+#[test]
 fn a_fallback_fills_new_volumes_in_the_same_task() {
     for target in [new_vm(Vec::new()), new_volume()] {
         let mut c = with_repository();

@@ -57,7 +57,7 @@ pub(super) fn name_here(world: &World, item: &Item) -> Name {
     let is_taken = world.volumes.get(&item.name).is_some_and(|namesake| {
         namesake.spec.image
             && namesake.status.phase != VolumePhase::Deleting
-            && namesake.meta.uid != item.uid
+            && ![item.uid, world.present_uid(item.uid)].contains(&namesake.meta.uid)
             && !came_from_its_backup(world, item, &namesake.meta)
     });
     let other = format!("{}-restored", item.name).parse::<Name>().ok();
@@ -84,8 +84,9 @@ pub(super) fn of(here: Here<'_>, item: &Item) -> Presence {
             return Presence::Leaving;
         }
         namesake = by_name.map(|volume| &volume.meta);
-        let kept =
-            world.volumes_with_uid(item.uid).find(|volume| volume.status.phase != VolumePhase::Deleting);
+        let mut known =
+            world.volumes_with_uid(item.uid).chain(world.volumes_with_uid(world.present_uid(item.uid)));
+        let kept = known.find(|volume| volume.status.phase != VolumePhase::Deleting);
         // It has a new uid if its pool still had the old one.
         same = kept
             .map(|volume| &volume.meta)

@@ -400,3 +400,16 @@ async fn an_image_is_restored_beside_one_that_has_its_name() {
     );
     assert!(matches!(presence(world([volume(meta("debian-13", 7, 200))])), Presence::Blocked(_)));
 }
+
+#[tokio::test]
+async fn an_image_with_a_new_uid_is_present_when_its_task_is_forgotten() {
+    let contents = vault_with_image().contents().await;
+    let mut restored = image(meta("debian-13", 7, 200));
+    if let Object::Volume(restored) = &mut restored {
+        restored.status.first_uid = Some(uid(2));
+    }
+    let world = world([restored]);
+    let item = &contents.volumes[0].item;
+    assert_eq!(presence::of(here(&world), item), Presence::Present(name("debian-13")));
+    assert_eq!(presence::notes(&world, item), item.notes);
+}
