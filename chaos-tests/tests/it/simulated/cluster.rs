@@ -1,6 +1,7 @@
 //! Runs whole simulated clusters: many seeds, scenarios and stories. `PVC_SIM_SEEDS` sets the number of seeds. `PVC_SEED`
 //! runs only this one. `PVC_SCENARIOS_ONE_IN=1` runs all scenarios, as `make chaos` does.
 
+use std::collections::BTreeSet;
 use std::env;
 
 use pvc_chaos_tests::simulated::cluster::stories::NAMES;
@@ -23,13 +24,13 @@ async fn seeds() {
 /// A seed always gives the same run, down to the last message. Otherwise a failure could not be investigated.
 #[tokio::test]
 async fn a_seed_does_the_same_again() {
+    let mut hashes = BTreeSet::new();
     for seed in ["1", "2", "5", "8"] {
         let (first, second) = (sim(["seed", seed]).await, sim(["seed", seed]).await);
         assert_eq!(first.stdout_text(), second.stdout_text());
+        let hash = first.stdout_text().split(' ').nth(2).expect("it prints a hash").to_owned();
+        assert!(hashes.insert(hash), "the hash tells runs apart");
     }
-    let (one, other) = (sim(["seed", "1"]).await, sim(["seed", "2"]).await);
-    let hash = |output: &pvc_process::Output| output.stdout_text().split(' ').nth(2).map(str::to_owned);
-    assert!(hash(&one).is_some() && hash(&one) != hash(&other), "the hash tells runs apart");
 }
 
 #[tokio::test]
