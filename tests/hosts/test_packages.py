@@ -291,6 +291,7 @@ def test_the_manual_is_in_the_packages(packages):
         assert not [file for file in files if f" ./usr/share/{file}\n" not in listed], package
 
 
+@pytest.mark.long
 def test_two_releases_from_installation_to_purge(lab, guest):
     """On Debian 13, both hosts have that release: its programs do not run on Debian 12."""
     first, second = lab.host("hv12", OWN_RELEASE), lab.host("hv13", "trixie")

@@ -35,6 +35,7 @@ fn vm() -> Vm {
 }
 
 #[test]
+#[ignore = "it installs a Debian first"]
 fn the_system_gets_its_name_user_key_files_and_network() {
     let run = |cmd: Cmd| {
         cmd.run_blocking(LIMIT).unwrap_or_else(|error| panic!("{error}")).stdout_text().into_owned()
