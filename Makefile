@@ -185,7 +185,6 @@ test: deps
 
 test-phases:
 	@$(call phase,tools) $(MAKE) tools python
-	@$(if $(K),,$(call phase,lint) $(MAKE) -o python lint)
 	@$(call phase,programs) $(call programs,$(PROGRAMS) pvc-sim xtask)
 	@$(MAKE) --keep-going --jobs 2 test-computing-lane test-waiting-lane; status=$$?; \
 		$(call phase,timing) $(call nextest,timing,$(ON_DISK)) && exit $$status
@@ -198,6 +197,7 @@ lint-built:
 # These only compute. They get the processors while the other lane waits.
 test-computing-lane:
 	@$(call phase,build) nice -n 19 $(SERIAL_MAKE) build
+	@$(if $(K),,$(call phase,lint) nice -n 19 $(SERIAL_MAKE) -o python lint)
 	@$(call phase,pure) nice -n 19 $(call nextest,pure)
 
 # pytest needs only the programs, so it runs while the Rust tests are compiled. nextest then waits for cargo's lock.
