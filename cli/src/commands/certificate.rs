@@ -9,6 +9,7 @@ use pvc_proto::v1::{
     TokenKind,
 };
 
+use super::api::is_instance;
 use super::authority;
 use crate::args::certificate::CertificateCommand;
 use crate::call::request_id;
@@ -16,6 +17,9 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::show;
 use crate::show::words::time;
+
+/// Whoever has deployed an API VM may have kept its key, so its certificate is revoked like the others.
+const API_VM_WARNING: &str = "\n    The web interface and the HTTP API of this VM need it. `pvc api deploy` replaces the VM and its certificate.";
 
 pub async fn run(cx: &mut Context<'_>, command: CertificateCommand) -> Result<(), Failure> {
     match command {
@@ -98,7 +102,9 @@ pub(super) fn made_lines(known: &ListCertificatesResponse) -> String {
     });
     let certificates = known.made_certificates.iter().map(|one| {
         let until = time(one.expire_time.as_ref());
-        format!("  certificate {} for {}, until {until}\n", one.serial, one.identity)
+        let is_of_api_vm = one.identity.strip_prefix("service/").is_some_and(is_instance);
+        let warning = if is_of_api_vm { API_VM_WARNING } else { "" };
+        format!("  certificate {} for {}, until {until}{warning}\n", one.serial, one.identity)
     });
     tokens.chain(certificates).collect()
 }
@@ -137,4 +143,24 @@ async fn create(cx: &mut Context<'_>, name: &str, out: &Path, seconds: u64) -> R
          Bring the directory to its owner, who uses it by: pvc connection add NAME --address HOST:PORT --credentials FOLDER"
     );
     cx.done(&reply, name, sentence)
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_proto::v1::Certificate;
+
+    use super::*;
+
+    #[test]
+    fn the_certificate_of_an_api_vm_is_listed_with_a_warning() {
+        let lines = |identity: &str| {
+            let certificate = Certificate { identity: identity.to_owned(), ..Default::default() };
+            made_lines(&ListCertificatesResponse {
+                made_certificates: vec![certificate],
+                ..Default::default()
+            })
+        };
+        assert!(lines("service/pvc-api-1-0123abcd").contains("`pvc api deploy`"));
+        assert!(!lines("service/monitor").contains("pvc api deploy"));
+    }
 }

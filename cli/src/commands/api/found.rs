@@ -160,7 +160,7 @@ pub fn new_instance(vm: &str) -> String {
     format!("{vm}-{}", &blake3::hash(request_id().as_bytes()).to_hex()[..SUFFIX_DIGITS])
 }
 
-fn is_instance(text: &str) -> bool {
+pub fn is_instance(text: &str) -> bool {
     let (vm, suffix) = text.rsplit_once('-').unwrap_or_default();
     VMS.contains(&vm)
         && suffix.len() == SUFFIX_DIGITS

@@ -28,6 +28,7 @@ use crate::output::table::{Columns, table, text};
 use crate::show;
 use crate::show::words::{name, yes_no};
 use found::Found;
+pub(super) use found::is_instance;
 
 /// The name of the network, of the affinity rule, and of the VMs' tag.
 const NAME: &str = "pvc-api";
