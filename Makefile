@@ -152,6 +152,7 @@ $(PVC_WEED) $(PVC_TOFU):
 # ---- Checks and tests
 
 .PHONY: lint lint-built check test test-phases test-computing-lane test-waiting-lane test-long test-release test-store-validated fuzz
+.PHONY: $(addprefix phase-,tools programs webui build)
 # Nothing in a lane must inherit --jobs: cargo would share the two jobs, and a test builds the packages with make.
 NO_JOBS := env -u MAKEFLAGS -u MFLAGS
 NEXTEST := $(NO_JOBS) $(AS_USER) $(CARGO) nextest
@@ -165,7 +166,7 @@ ON_DISK := $(SUDO_RUNNER) env TMPDIR=/var/tmp
 PYTEST := $(NO_JOBS) $(if $(AS_ROOT),sudo -E env "PATH=$(PATH):/usr/sbin:/sbin") $(PYTHON) -m pytest
 SERIAL_MAKE := $(NO_JOBS) $(MAKE)
 PHASES := $(TARGET)/phases.txt
-JUNIT := $(TARGET)/pytest.xml $(patsubst %,target/nextest/%/junit.xml,pure system timing)
+JUNIT := $(TARGET)/pytest.xml $(TARGET)/pytest-hosts.xml $(patsubst %,target/nextest/%/junit.xml,pure system timing)
 phase = /usr/bin/time --quiet --append --output $(PHASES) --format '$(1) %e %U %S %x'
 
 lint: python $(RUFF)
@@ -184,8 +185,7 @@ test: deps
 	@$(call phase,total) $(MAKE) test-phases; status=$$?; scripts/test-report.py $(PHASES) $(JUNIT) && exit $$status
 
 test-phases:
-	@$(call phase,tools) $(MAKE) tools python
-	@$(call phase,programs) $(call programs,$(PROGRAMS) pvc-sim xtask)
+	@$(MAKE) --jobs 2 phase-tools phase-programs
 	@$(MAKE) --keep-going --jobs 2 test-computing-lane test-waiting-lane; status=$$?; \
 		$(call phase,timing) $(call nextest,timing,$(ON_DISK)) && exit $$status
 
@@ -194,18 +194,33 @@ lint-built:
 	$(DEBUG)/xtask layers
 	$(AS_USER) npm --prefix webui --silent run check
 
-# These only compute. They get the processors while the other lane waits.
-test-computing-lane:
+phase-tools:
+	@$(call phase,tools) $(SERIAL_MAKE) tools python
+	@$(if $(K),,$(call phase,lint) $(SERIAL_MAKE) -o python lint)
+
+phase-programs:
+	@$(call phase,programs) $(NO_JOBS) $(call programs,$(PROGRAMS) pvc-sim xtask)
+
+phase-webui:
+	@$(call phase,webui) $(SERIAL_MAKE) -o programs webui $(if $(K),,lint-built)
+
+phase-build:
 	@$(call phase,build) nice -n 19 $(SERIAL_MAKE) build
-	@$(if $(K),,$(call phase,lint) nice -n 19 $(SERIAL_MAKE) -o python lint)
-	@$(call phase,pure) nice -n 19 $(call nextest,pure)
+
+# $(call pytest,PHASE,MARKERS). With K, it is no failure if pytest finds nothing (5).
+pytest = $(call phase,$(1)) sh -c '$(PYTEST) -m "not long and $(2)" --junitxml $(TARGET)/$(1).xml $(if $(K),-k "$(K)" || [ $$? = 5 ])'
+
+# These start no cluster. The pure tests get the processors while the other lane waits.
+test-computing-lane: phase-build phase-webui
+	@status=0; \
+	$(call pytest,pytest,not hosts) || status=1; \
+	$(call phase,pure) nice -n 19 $(call nextest,pure) || status=1; \
+	exit $$status
 
 # pytest needs only the programs, so it runs while the Rust tests are compiled. nextest then waits for cargo's lock.
-# With K, it is no failure if pytest finds nothing (5).
-test-waiting-lane:
-	@$(call phase,webui) $(SERIAL_MAKE) -o programs webui $(if $(K),,lint-built)
+test-waiting-lane: phase-webui
 	@status=0; \
-	$(call phase,pytest) sh -c '$(PYTEST) -m "not long" --junitxml $(TARGET)/pytest.xml $(if $(K),-k "$(K)" || [ $$? = 5 ])' || status=1; \
+	$(call pytest,pytest-hosts,hosts) || status=1; \
 	$(call phase,system) $(call nextest,system,$(SUDO_RUNNER)) || status=1; \
 	exit $$status
 

@@ -24,6 +24,12 @@ def pytest_configure():
         signal.signal(number, signal.default_int_handler)
 
 
+def pytest_itemcollected(item):
+    """The build of the packages generates the Python client again, so it must not run beside a cluster's test either."""
+    if {"logs", "packages"} & set(item.fixturenames):
+        item.add_marker("hosts")
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items):
     """PVC_SHARD=2/5 keeps the second of every five selected tests. It is for tests that run pytest in another system."""
