@@ -193,6 +193,10 @@ def test_a_rollback_that_ceph_refuses_leaves_the_volume_usable(site: OldSite) ->
     site.hosts.holds("data", "later")
     volume("snapshot rollback data old")
     site.hosts.holds("data", "earlier")
+    # By this, a later attempt knows that one has begun.
+    image = json.loads(site.rbd(f"info --format json vms/{volume('info data')['meta']['uid']}"))
+    begun = run(f"rados -c ceph.conf --pool vms getomapval rbd_header.{image['id']} metadata_pvc.rollback /dev/stdout")
+    assert re.fullmatch(r"[0-9a-f-]{36}", begun), begun
     clear(site)
 
 

@@ -3,10 +3,8 @@
 //! What must never happen here: a rollback counts as not begun although an earlier attempt may have written.
 
 use pvc_model::{Name, Uid};
-use pvc_process::CmdError;
 
-use super::programs::is_answer;
-use super::{ASK, NO_ENTRY, RbdStorage};
+use super::{ASK, RbdStorage};
 use crate::storage::{StorageError, Work};
 
 /// In the image's metadata, which a rollback leaves as it is.
@@ -61,42 +59,32 @@ impl RbdStorage {
         self.work("roll back", ["image-meta", "set", &image, BEGUN_KEY, id], work).await
     }
 
+    /// `rbd image-meta` opens the image for writing, which may be what has just failed. So this reads its header.
     async fn may_have_begun(&self, image: &str, id: &str) -> bool {
-        let answer = self.rbd(["image-meta", "get", image, BEGUN_KEY], ASK).await;
-        may_name(answer.map(|output| output.stdout), id)
+        let Ok(Some(info)) = self.info(image).await else { return true };
+        let header = format!("rbd_header.{}", info.id);
+        let key = format!("metadata_{BEGUN_KEY}");
+        let rados = self.program("rados").args(["--pool", self.pool.as_str()]);
+        let read = rados.args(["getomapval", &header, &key, "/dev/stdout"]).accept_codes([0, 1]);
+        let Ok(output) = read.run(ASK).await else { return true };
+        may_name(output.code, &output.stdout_text(), id)
     }
 }
 
-/// Whether the answer leaves it possible that the image has this ID.
-fn may_name(answer: Result<Vec<u8>, CmdError>, id: &str) -> bool {
-    match answer {
-        Ok(value) => value.trim_ascii() == id.as_bytes(),
-        Err(error) => !(is_answer(&error, NO_ENTRY) && error.tail().contains("getting metadata failed")),
-    }
+/// Whether the answer of `rados` leaves it possible that the image has this ID. It reports a missing key on stdout.
+fn may_name(code: i32, stdout: &str, id: &str) -> bool {
+    if code == 0 { stdout.contains(id) } else { !stdout.starts_with("No such key") }
 }
 
 #[cfg(test)]
 mod tests {
-    use pvc_process::Exit;
-
     use super::*;
 
     #[test]
     fn a_rollback_has_not_begun_only_if_ceph_says_so() {
-        let failure = |code, tail: &str| {
-            Err(CmdError::Failed { command: String::new(), exit: Exit::Code(code), tail: tail.to_owned() })
-        };
-        assert!(!may_name(
-            failure(NO_ENTRY, "rbd: getting metadata failed: (2) No such file or directory"),
-            "a"
-        ));
-        assert!(!may_name(Ok(b"b\n".to_vec()), "a"));
-        assert!(may_name(Ok(b"a\n".to_vec()), "a"));
-        assert!(may_name(failure(5, "rbd: getting metadata failed: (5) Input/output error"), "a"));
-        assert!(may_name(
-            failure(NO_ENTRY, "rbd: error opening image a: (2) No such file or directory"),
-            "a"
-        ));
-        assert!(may_name(failure(NO_ENTRY, "rbd: couldn't connect to the cluster!"), "a"));
+        assert!(!may_name(1, "No such key: vms/rbd_header.1/metadata_pvc.rollback\n", "1a"));
+        assert!(!may_name(0, "2b", "1a"));
+        assert!(may_name(0, "1a", "1a"));
+        assert!(may_name(1, "", "1a"));
     }
 }
