@@ -92,6 +92,9 @@ impl<'a> Reader<'a> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
     use super::*;
 
     const WITH_HT: &str = r#"<cpu check="full"><feature policy="require" name="ht"/></cpu>"#;
@@ -135,6 +138,18 @@ mod tests {
         for length in size_of_val(&PREPARE)..whole.len() - 4 {
             let cut = edited(whole[..length].to_vec(), &[Edit::DropHt]);
             assert!(matches!(cut, Err(RpcError::Malformed)), "{length}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #[test]
+        fn a_damaged_call_is_refused_or_stays_readable(place: prop::sample::Index, byte: u8) {
+            let mut damaged = call(303, WITH_HT);
+            *place.get_mut(&mut damaged) = byte;
+            if let Ok(once) = edited(damaged, &[Edit::DropHt]) {
+                prop_assert!(edited(once, &[Edit::DropHt]).is_ok());
+            }
         }
     }
 }
