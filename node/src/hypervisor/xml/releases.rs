@@ -143,8 +143,8 @@ mod tests {
 
     #[test]
     fn the_cpu_that_was_asked_for_gets_no_topology_flags() {
-        let asked = document("domain", "partial", AES);
-        for text in [asked.as_str(), "<qemu-migration><name>a</name></qemu-migration>"] {
+        let requested = document("domain", "partial", AES);
+        for text in [requested.as_str(), "<qemu-migration><name>a</name></qemu-migration>"] {
             assert_eq!(with_edits(text, &[Edit::AddHt, Edit::AddCmpLegacy]).unwrap(), text);
         }
     }
