@@ -152,25 +152,31 @@ fn seconds_or(seconds: u32, default: u32) -> Duration {
     Duration::from_secs(u64::from(if seconds == 0 { default } else { seconds }))
 }
 
-/// Whether it is one of the UUIDs that firmware has until its manufacturer sets one.
+/// The UUIDs that firmware has until its manufacturer sets one.
+const PLACEHOLDERS: [u128; 2] =
+    [0x03000200_0400_0500_0006_000700080009, 0x12345678_1234_5678_90ab_cddeefaabbcc];
+
 pub(crate) fn is_placeholder(uuid: &str) -> bool {
-    ["03000200-0400-0500-0006-000700080009", "12345678-1234-5678-90ab-cddeefaabbcc"]
-        .iter()
-        .any(|placeholder| wiring(uuid, placeholder) == Wiring::Verified)
+    bytes(uuid).is_some_and(|told| PLACEHOLDERS.iter().any(|known| is_same(told, known.to_be_bytes())))
 }
 
-/// Compares a BMC's GUID with a host's UUID. Manufacturers send the bytes of the GUID in three orders: as the
-/// UUID is written (RFC 4122), as SMBIOS stores it (the first three parts reversed), or as IPMI's text has it
-/// (all reversed). Any of them matches.
+/// Compares a BMC's GUID with a host's UUID.
 pub fn wiring(identity: &str, system_uuid: &str) -> Wiring {
-    let (Some(told), Some(uuid)) = (bytes(identity), bytes(system_uuid)) else { return Wiring::NotVerified };
+    let Some(told) = bytes(identity) else { return Wiring::NotVerified };
+    let Some(uuid) = bytes(system_uuid) else { return Wiring::NotVerified };
+    if is_same(told, uuid) { Wiring::Verified } else { Wiring::Wrong }
+}
+
+/// Manufacturers send the bytes of the GUID in three orders: as the UUID is written (RFC 4122), as SMBIOS stores it (the
+/// first three parts reversed), or as IPMI's text has it (all reversed). Any of them matches.
+fn is_same(told: [u8; 16], uuid: [u8; 16]) -> bool {
     let mut smbios = uuid;
     smbios[..4].reverse();
     smbios[4..6].reverse();
     smbios[6..8].reverse();
     let mut reversed = uuid;
     reversed.reverse();
-    if [uuid, smbios, reversed].contains(&told) { Wiring::Verified } else { Wiring::Wrong }
+    [uuid, smbios, reversed].contains(&told)
 }
 
 /// Formats a GUID in the order in which the BMC sends its bytes. Returns an empty string for the values all
@@ -190,15 +196,14 @@ fn is_blank(guid: [u8; 16]) -> bool {
 /// The 16 bytes of a UUID, with or without dashes. None: the text is not a UUID, or the UUID identifies
 /// nothing.
 fn bytes(text: &str) -> Option<[u8; 16]> {
-    let digits: Vec<u8> = text.bytes().filter(|byte| *byte != b'-').collect();
-    if digits.len() != 32 {
-        return None;
+    let mut bits = 0u128;
+    let mut digits = 0;
+    for byte in text.bytes().filter(|byte| *byte != b'-') {
+        bits = bits << 4 | u128::from(char::from(byte).to_digit(16)?);
+        digits += 1;
     }
-    let mut bytes = [0; 16];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-    }
-    (!is_blank(bytes)).then_some(bytes)
+    let bytes = bits.to_be_bytes();
+    (digits == 32 && !is_blank(bytes)).then_some(bytes)
 }
 
 /// Normalizes `host[:port]` to one notation that always has a port. Otherwise, two notations of the same

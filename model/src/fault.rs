@@ -163,7 +163,8 @@ impl Severity {
 }
 
 pub fn kind(fault: &Name) -> &str {
-    fault.as_str().split('.').next().unwrap_or_default()
+    let name = fault.as_str();
+    name.bytes().position(|byte| byte == b'.').map_or(name, |dot| &name[..dot])
 }
 
 /// The name of the fault of this kind for `subject`. `kind` has at most 40 characters. If the name would be too long, its end is

@@ -60,11 +60,9 @@ impl FromStr for Name {
         if let Some(found) = text.chars().find(|c| !allowed(*c)) {
             return Err(NameError::BadCharacter { found });
         }
-        let good_edges = |part: &str| {
-            let edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
-            edge(part.chars().next()) && edge(part.chars().last())
-        };
-        if !text.split('.').all(good_edges) {
+        let is_edge = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
+        let mut labels = text.as_bytes().split(|byte| *byte == b'.');
+        if !labels.all(|label| is_edge(label.first()) && is_edge(label.last())) {
             return Err(NameError::BadEdge);
         }
         Ok(Name(text.into()))

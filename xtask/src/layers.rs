@@ -191,7 +191,7 @@ fn imports(root: &Path) -> Result<Vec<String>> {
 fn names(shown: &str, text: &str) -> Vec<String> {
     let mut broken = Vec::new();
     for (library, home) in NAMED_ONLY_IN {
-        if shown.starts_with(home) {
+        if shown.starts_with(home) || !text.contains(library) {
             continue;
         }
         let uses = |line: &&str| {
@@ -202,7 +202,7 @@ fn names(shown: &str, text: &str) -> Vec<String> {
                     word.starts_with(&format!("{library}::")) || word.starts_with(&format!("::{library}::"))
                 })
         };
-        if let Some(line) = text.lines().find(uses) {
+        if let Some(line) = text.lines().filter(|line| line.contains(library)).find(uses) {
             broken.push(format!("{shown} names {library}, which only {home} may: {}", line.trim()));
         }
     }

@@ -44,6 +44,9 @@ pub(super) fn cloud_init(at: &FieldPath<'_>, wire: &v1::CloudInit) -> Result<Clo
 
 /// Removes all carriage returns before a line's end, so that reading the stored text changes nothing more.
 fn with_unix_line_ends(text: &str) -> String {
+    if !text.as_bytes().contains(&b'\r') {
+        return text.to_owned();
+    }
     let mut lines: Vec<&str> = text.split('\n').collect();
     for line in lines.iter_mut().rev().skip(1) {
         *line = line.trim_end_matches('\r');

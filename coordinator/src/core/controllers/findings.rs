@@ -54,6 +54,11 @@ pub(crate) fn cluster_fault(world: &World, name: &str, found: Option<(String, &s
     }
 }
 
+/// Whether any fault of this kind stands.
+pub(super) fn has_fault(world: &World, kind: &str) -> bool {
+    world.faults.keys().any(|name| fault::kind(name) == kind)
+}
+
 /// None: the fault does not stand.
 pub(super) fn clear(world: &World, name: Name) -> Option<Command> {
     world.faults.contains_key(&name).then_some(Command::ClearFault { name })

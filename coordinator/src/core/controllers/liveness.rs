@@ -5,19 +5,20 @@
 //! Only the former leader's silence starts a little earlier, because Raft has shown it.
 //! If this process itself was frozen, every node gets the full grace period again.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::change::Collection;
 use pvc_model::fence::may_be_off;
 use pvc_model::node::Reachability;
-use pvc_model::{Command, Fault, Name, Node, World};
+use pvc_model::{Command, Name, Node, World};
 use tokio::time::Instant;
 
 use super::super::leader_context::LeaderContext;
+use super::findings::has_fault;
 use super::{ACTOR, Controller, Outcome, fault_name, outcome_of};
 
+const UNREACHABLE: &str = "node-unreachable";
 /// How often at least the silence of nodes is checked.
 const TICK: Duration = Duration::from_millis(250);
 /// If a tick is late by more than this, this process was frozen or starved, and the nodes are not to blame.
@@ -51,6 +52,7 @@ impl<S: LeaderContext> Liveness<S> {
     fn commands(&self, world: &World) -> Vec<Command> {
         self.coordinator.heartbeats().retain(|name| world.nodes.contains_key(name));
         let mut commands = Vec::new();
+        let is_any_raised = has_fault(world, UNREACHABLE);
         for node in world.nodes.values() {
             let change = self.judge(node);
             if let Some(reachability) = change {
@@ -58,11 +60,10 @@ impl<S: LeaderContext> Liveness<S> {
             }
             let said = change.unwrap_or(node.status.reachability);
             // The usual case: there is no fault to raise or to clear.
-            if said != Reachability::Unreachable && world.faults.is_empty() {
+            if said != Reachability::Unreachable && !is_any_raised {
                 continue;
             }
-            let fault = fault_name("node-unreachable", &node.meta.name);
-            commands.extend(self.fault(world, node, said, world.faults.get(&fault)));
+            commands.extend(self.fault(world, node, said));
         }
         // Faults of removed nodes are cleared.
         for fault in world.faults.values() {
@@ -76,14 +77,9 @@ impl<S: LeaderContext> Liveness<S> {
 
     /// The command that raises, updates or clears the node's fault to match its reachability. None if the
     /// fault is correct.
-    fn fault(
-        &self,
-        world: &World,
-        node: &Node,
-        said: Reachability,
-        stands: Option<&Arc<Fault>>,
-    ) -> Option<Command> {
-        let fault = fault_name("node-unreachable", &node.meta.name);
+    fn fault(&self, world: &World, node: &Node, said: Reachability) -> Option<Command> {
+        let fault = fault_name(UNREACHABLE, &node.meta.name);
+        let stands = world.faults.get(&fault);
         let raised = stands.is_some();
         let excused = node.is_excused(self.coordinator.heartbeats().silence_of(&node.meta.name))
             || may_be_off(world, node);

@@ -1,8 +1,6 @@
 //! Faults about fencing: a fence that finds no proof, the storm brake, and automatic recovery that is
 //! switched off.
 
-use std::sync::Arc;
-
 use pvc_model::fence::{
     BMC_CONTRADICTED, Blocker, Distrust, FencePhase, LATE_HOSTS_GET, distrust, is_forced, proving_guard,
 };
@@ -10,10 +8,12 @@ use pvc_model::written::listed;
 use pvc_model::{Command, Name, Node, World, ceph};
 
 use super::super::super::leader_context::LeaderContext;
+use super::super::findings::has_fault;
 use super::super::{Finding, cluster_fault, fault_commands, fault_name};
 use super::Fencing;
 
 const STORM_BRAKE: &str = "storm-brake";
+const STUCK: &str = "fence-stuck";
 
 /// The faults to raise and to clear now.
 pub(super) fn faults<S: LeaderContext>(controller: &Fencing<S>, world: &World) -> Vec<Command> {
@@ -49,10 +49,10 @@ fn stuck<S: LeaderContext>(controller: &Fencing<S>, world: &World) -> Vec<Comman
     let Fencing { coordinator: leader, bmcs, .. } = controller;
     let mut commands = Vec::new();
     // The usual case: there is no fault to raise or to clear.
-    let told_of = |node: &&Arc<Node>| node.status.fence.is_some() || !world.faults.is_empty();
-    for node in world.nodes.values().filter(told_of) {
+    let is_any_raised = has_fault(world, STUCK);
+    for node in world.nodes.values().filter(|node| is_any_raised || node.is_denied_lease()) {
         let name = &node.meta.name;
-        let fault = fault_name("fence-stuck", name);
+        let fault = fault_name(STUCK, name);
         let fencing = node.status.fence.as_ref().filter(|fence| fence.phase == FencePhase::Fencing);
         let told = match (&fencing, &node.spec.bmc) {
             (None, _) => None,
