@@ -179,15 +179,16 @@ check: nextest lint build
 	$(DEBUG)/xtask layers
 	$(call nextest,quick)
 
-test: deps
+# phase-tools installs the other packages, while the programs are compiled.
+test:
+	scripts/install-deps.sh build phases
 	@$(AS_USER) mkdir -p $(TARGET)
 	@rm -f $(PHASES) $(JUNIT)
 	@$(call phase,total) $(MAKE) test-phases; status=$$?; scripts/test-report.py $(PHASES) $(JUNIT) && exit $$status
 
 test-phases:
 	@$(MAKE) --jobs 2 phase-tools phase-programs
-	@$(MAKE) --keep-going --jobs 2 test-computing-lane test-waiting-lane; status=$$?; \
-		$(call phase,timing) $(call nextest,timing,$(ON_DISK)) && exit $$status
+	@$(MAKE) --keep-going --jobs 2 test-computing-lane test-waiting-lane
 
 # Checks that need a build.
 lint-built:
@@ -222,6 +223,7 @@ test-waiting-lane: phase-webui
 	@status=0; \
 	$(call pytest,pytest-hosts,hosts) || status=1; \
 	$(call phase,system) $(call nextest,system,$(SUDO_RUNNER)) || status=1; \
+	$(call phase,timing) $(call nextest,timing,$(ON_DISK)) || status=1; \
 	exit $$status
 
 # The same test programs, with FRRouting, libvirt and so on of the Debian release that this machine does not have.

@@ -1,13 +1,14 @@
 #!/bin/bash
 # Installs the Debian packages that PVC needs on this machine, if they are missing.
 #
-#   scripts/install-deps.sh [build] [run] [test] [ceph] [web] [manual] [bench] [files] [outside]   by default the first three
+#   scripts/install-deps.sh [build] [run] [test] [ceph] [web] [manual] [bench] [files] [outside] [phases]   by default the first three
 #
 #   build   to compile PVC           run   to run hosts and VMs           test   additional packages for the tests
 #   ceph    for storage on Ceph      web   to build the web interface     bench  programs to which PVC is compared
 #   manual  to build the manual as HTML; part of web
 #   files   to read single files of backups; libguestfs needs a kernel
 #   outside the servers that tests of monitoring and of the web interface talk to
+#   phases  to measure the phases of `make test`
 #
 # Prints what it will install first. Runs as root or uses sudo. Downloads nothing if nothing is missing. If it installs
 # FRRouting, PowerDNS, Prometheus or nginx, it neither starts nor enables their services. It does not change services that are already
@@ -22,7 +23,8 @@ test=(python3 python3-grpcio python3-protobuf protobuf-compiler protobuf-compile
   bind9-dnsutils udhcpc isc-dhcp-client mmdebstrap systemd-container ovmf swtpm swtpm-tools
   debhelper dh-python fakeroot apt-utils gpg gpg-agent libarchive-tools python3-yaml python3-pyflakes mypy chromium
   git openssh-client python3-venv python3-pytest python3-pytest-timeout restic shellcheck python3-cryptography python3-zstandard
-  ansible-core time zip)
+  ansible-core zip)
+phases=(time)
 ceph=(ceph-mon ceph-mgr ceph-osd ceph-common qemu-block-extra)
 manual=(mkdocs)
 bench=(zookeeper etcd-server)
@@ -57,9 +59,10 @@ for set in "${@:-build run test}"; do
       manual) packages+=("${manual[@]}") ;;
       bench) packages+=("${bench[@]}") ;;
       outside) packages+=("${outside[@]}") ;;
+      phases) packages+=("${phases[@]}") ;;
       files) packages+=("${files[@]}") ;;
       *)
-        echo "install-deps: there is no set \"$name\"; the sets are build, run, test, ceph, web, manual, bench, files and outside" >&2
+        echo "install-deps: there is no set \"$name\"; the sets are build, run, test, ceph, web, manual, bench, files, outside and phases" >&2
         exit 2
         ;;
     esac
