@@ -12,7 +12,7 @@ export interface Choice {
 }
 
 /** An option such as "--node", a field of a spec such as "home=", ARGUMENT, or a function that returns the words. */
-export type Flag = string | ((text: string) => string[]);
+export type Flag = string | ((text: string, values: Values) => string[]);
 export const ARGUMENT: Flag = (text) => [text];
 export const NO_FLAG: Flag = () => [];
 
@@ -39,6 +39,8 @@ export interface Options {
   dependsOn?: string;
   /** While it is empty, the field is shown only if one of these is filled. */
   after?: string[];
+  /** It is also sent if only this other field has changed, because the server would then reset it. */
+  sentWith?: string;
   /** Fields of one group stand together. */
   group?: string;
   choices?: () => Choice[] | Promise<Choice[]>;

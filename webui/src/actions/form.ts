@@ -55,10 +55,16 @@ export function withValue({ fields = [] }: Action, old: Values, path: string, te
 export const changedFields = (action: Action, values: Values) =>
   (action.fields ?? []).filter((field) => typed(field, values) !== present(action, field));
 
+function sentFields(action: Action, values: Values): Field[] {
+  const changed = changedFields(action, values);
+  const isSent = (field: Field) => changed.some((other) => other === field || other.path === field.sentWith);
+  return (action.fields ?? []).filter(isSent);
+}
+
 /** Throws a FieldError if a value can't be read. */
 export function buildRequest(action: Action, values: Values): object {
   const request = structuredClone(action.request) as Tree;
-  for (const field of changedFields(action, values)) {
+  for (const field of sentFields(action, values)) {
     const text = typed(field, values);
     try {
       const value = text ? field.parse(text) : field.empty;
@@ -79,9 +85,9 @@ function normalized(field: Field, text: string): string {
   }
 }
 
-function words(field: Field, text: string): string[] {
+function words(field: Field, text: string, all: Values): string[] {
   const { flag } = field;
-  if (typeof flag === 'function') return flag(text);
+  if (typeof flag === 'function') return flag(text, all);
   if (flag.endsWith('=')) return ['--field', flag + (text || (field.input === 'checkbox' ? 'false' : ''))];
   // Passwords never appear in a command.
   if (field.input === 'checkbox' || field.input === 'password') return text ? [flag] : [];
@@ -90,11 +96,11 @@ function words(field: Field, text: string): string[] {
 }
 
 export function buildCommand(action: Action, values: Values): string {
-  const changed = changedFields(action, values);
+  const sent = sentFields(action, values);
   const rest = (action.fields ?? []).flatMap((field) => {
     const text = normalized(field, typed(field, values));
     if (field.flag === ARGUMENT && field.required) return [text || field.label.toUpperCase().replaceAll(' ', '_')];
-    return changed.includes(field) ? words(field, text) : [];
+    return sent.includes(field) ? words(field, text, values) : [];
   });
   return [typeof action.command === 'string' ? action.command : action.command(values), ...rest.map(quote)].join(' ');
 }

@@ -16,6 +16,7 @@ import {
   enumeration,
   type Flag,
   integer,
+  items,
   kind,
   list,
   NO_FLAG,
@@ -260,6 +261,10 @@ export const removeFromNetwork = (network: string) => ({
 
 const presentFabric = async () => (await call('GetFabric', {})).fabric ?? {};
 
+const FORWARDERS = 'forwarders.addresses';
+const resolversOption: Flag = (on, values) =>
+  items(values[FORWARDERS] ?? '').length ? [] : ['--forwarder', on ? 'host' : 'none'];
+
 export const editFabric = (present: Fabric = {}) =>
   editing(present, presentFabric, (fabric) =>
     action('Edit settings', 'UpdateFabric', {}, pvc`network fabric set`, {
@@ -272,11 +277,10 @@ export const editFabric = (present: Fabric = {}) =>
       fields: [
         integer('asn', 'AS number', '--asn'),
         list('zoneSecondaries.addresses', 'Secondary name servers', '--zone-secondary'),
-        list('forwarders.addresses', 'DNS forwarders', '--forwarder'),
-        check('hostResolvers', "Without forwarders, use the hosts' resolvers", (on) => [
-          '--forwarder',
-          on ? 'host' : 'none',
-        ]),
+        list(FORWARDERS, 'DNS forwarders', (typed) => items(typed).flatMap((address) => ['--forwarder', address])),
+        check('hostResolvers', "Without forwarders, use the hosts' resolvers", resolversOption, {
+          sentWith: FORWARDERS,
+        }),
       ],
     }),
   );

@@ -8,7 +8,7 @@ import { ARGUMENT, enumeration, integer, list, NO_FLAG, named, oneOf, required, 
 
 const CEPH_POOL = [
   integer('copies', 'Replicas', '--replicas'),
-  integer('leastCopies', 'Minimum replicas', '--least'),
+  integer('leastCopies', 'Minimum replicas', '--least', { sentWith: 'copies' }),
   size('quotaBytes', 'Quota', '--quota', { empty: '0' }),
 ];
 const flag = text('flag', 'Flag', ARGUMENT, {

@@ -6,6 +6,7 @@ import { addPlan, planActions } from '../../src/actions/backup-plans';
 import { editCluster } from '../../src/actions/cluster';
 import { buildCommand, buildRequest, initialValues, withValue } from '../../src/actions/form';
 import { withUids } from '../../src/actions/namesakes';
+import { editFabric } from '../../src/actions/networks';
 import { nodeActions } from '../../src/actions/nodes';
 import { addOsd, osdActions } from '../../src/actions/osds';
 import { PartialFailure, perform } from '../../src/actions/perform';
@@ -23,6 +24,25 @@ test('only changed settings are sent', () => {
   const values = { ...initialValues(action), name: ' our lab ', floatingAddress: '' };
   assert.deepEqual(buildRequest(action, values), { name: 'our lab', floatingAddress: '' });
   assert.equal(buildCommand(action, values), "pvc cluster set --name 'our lab' --floating-address none");
+});
+
+test("without its last forwarder, the fabric uses the hosts' resolvers if the form says so", () => {
+  const action = editFabric({ forwarders: ['192.0.2.53'] });
+  const sent = (addresses: string, hostResolvers: string) => {
+    const values = { ...initialValues(action), 'forwarders.addresses': addresses, hostResolvers };
+    return [buildRequest(action, values), buildCommand(action, values).replace('pvc network fabric set', '')];
+  };
+  assert.deepEqual(sent('', 'true'), [{ forwarders: { addresses: [] }, hostResolvers: true }, ' --forwarder host']);
+  assert.deepEqual(sent('', ''), [{ forwarders: { addresses: [] }, hostResolvers: false }, ' --forwarder none']);
+  assert.equal(sent('192.0.2.54, 192.0.2.55', '')[1], ' --forwarder 192.0.2.54 --forwarder 192.0.2.55');
+  assert.deepEqual(sent('192.0.2.53', 'true'), [{}, '']);
+});
+
+test('a pool with fewer replicas keeps the minimum that the form shows', () => {
+  const action = poolActions({ name: 'vms', kind: 'ceph', copies: 3, leastCopies: 2 }).edit;
+  const values = { ...initialValues(action), copies: '2' };
+  assert.deepEqual(buildRequest(action, values), { name: 'vms', copies: 2, leastCopies: 2 });
+  assert.equal(buildCommand(action, values), 'pvc storage pool modify vms --replicas 2 --least 2');
 });
 
 test('a setting that has no empty value is required', () => {
