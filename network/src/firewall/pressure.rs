@@ -12,6 +12,9 @@ use super::table::{Chain, NftRule, Table};
 use crate::conntrack::Usage;
 use crate::foreign;
 
+/// Packets for external IPs and port forwards.
+const TRANSLATED: [&str; 2] = ["ip daddr @outside4", "ip daddr . meta l4proto . th dport @forwarded4"];
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pressure {
     bypass: bool,
@@ -46,7 +49,7 @@ impl Pressure {
         if self.bypass {
             let translates = table.sets.contains_key("outside4");
             chains.push(("bypass-in", "type filter hook prerouting priority raw", incoming(translates)));
-            chains.push(("bypass-out", "type filter hook output priority raw", outgoing()));
+            chains.push(("bypass-out", "type filter hook output priority raw", outgoing(translates)));
         }
         for (name, hook, rules) in chains {
             table.chains.insert(name.to_owned(), Chain::hooked(hook, rules));
@@ -58,7 +61,7 @@ fn incoming(translates: bool) -> Vec<NftRule> {
     let mut tracked =
         vec!["iifname @known", "ip saddr @clients4", "ip6 saddr @clients6", "fib daddr type != local"];
     if translates {
-        tracked.extend(["ip daddr @outside4", "ip daddr . meta l4proto . th dport @forwarded4"]);
+        tracked.extend(TRANSLATED);
     }
     // Answers to guests behind NAT also have this host's address, but neither a socket here nor a low port.
     let own = [
@@ -72,11 +75,13 @@ fn incoming(translates: bool) -> Vec<NftRule> {
 }
 
 /// Guests may only answer the host, so its packets to them stay tracked.
-fn outgoing() -> Vec<NftRule> {
+fn outgoing(translates: bool) -> Vec<NftRule> {
+    let translated = TRANSLATED.iter().filter(|_| translates);
+    let tracked = translated.map(|matches| NftRule::new(format!("oifname \"lo\" {matches}"), "accept"));
     let own = [
         "oifname \"lo\"",
         "oifname != @known ip daddr != @clients4",
         "oifname != @known ip6 daddr != @clients6",
     ];
-    own.map(|matches| NftRule::new(matches, "notrack")).into()
+    tracked.chain(own.map(|matches| NftRule::new(matches, "notrack"))).collect()
 }

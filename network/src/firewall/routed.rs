@@ -6,7 +6,7 @@
 //! forward-out     by the source bridge: the network's rules "out"        ─┐ separate base chains, so an "accept" in one
 //! forward-in      by the destination bridge: the network's rules "in"    ─┘ of them does not skip the others
 //! input           allows the services of a gateway, and nothing else on the host
-//! nat-in, nat-out only if a network needs them: see [`super::translation`]
+//! nat-*           only if a network needs them: see [`super::translation`]
 //! ```
 //! The table does not depend on which coordinator has the gateways, so a hand-over does not change it. A hypervisor does
 //! not route, and drops such packets.

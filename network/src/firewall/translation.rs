@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! nat-in    the destination: port forwards, then outside addresses. Before the users' rules, which see the guest
+//! nat-own   the same for this host's own connections
 //! nat-out   the source: a guest's outside address, or else an address of this host. After the users' rules
 //! ```
 //! All coordinators have the same rules, so that a hand-over has nothing to write. What arrives for an outside address is
@@ -21,6 +22,8 @@ use super::table::{Chain, NftRule, Set, Table};
 
 /// Before the translations of other programs, because the first one counts.
 const NAT_IN: &str = "type nat hook prerouting priority dstnat - 1";
+// nft before 1.0.9 has no name for this priority in the output hook.
+const NAT_OWN: &str = "type nat hook output priority -101";
 const NAT_OUT: &str = "type nat hook postrouting priority srcnat - 1";
 
 /// The additional rules of the table's other chains.
@@ -99,6 +102,7 @@ pub fn add(plan: &HostPlan, storage: &[IpAddr], table: &mut Table) -> Guards {
     ];
     table.sets.extend(sets.into_iter().map(|(name, set)| (name.to_owned(), set)));
     table.chains.insert("nat-in".to_owned(), Chain::hooked(NAT_IN, nat_in()));
+    table.chains.insert("nat-own".to_owned(), Chain::hooked(NAT_OWN, nat_in()));
     table.chains.insert("nat-out".to_owned(), Chain::hooked(NAT_OUT, nat_out()));
     Guards {
         forward: vec![
@@ -106,9 +110,11 @@ pub fn add(plan: &HostPlan, storage: &[IpAddr], table: &mut Table) -> Guards {
             // The kernel does not translate these, so they would leave with the guest's address.
             NftRule::new("ip saddr @translated4 ip daddr != @clients4 ct state invalid", "counter drop"),
         ],
-        // Nothing of the host itself answers there. Packets that belong to no connection are not translated, and the
-        // host would reset the guest's connection.
         input: vec![
+            // This host's own connection to one of its addresses has that address as its source.
+            NftRule::new("ct status dnat ct direction reply", "accept"),
+            // Nothing of the host itself answers there. Packets that belong to no connection are not translated, and the
+            // host would reset the guest's connection.
             NftRule::new("ip daddr @outside4", "counter drop"),
             NftRule::new("ip daddr . meta l4proto . th dport @forwarded4", "counter drop"),
         ],
@@ -142,6 +148,8 @@ fn nat_out() -> Vec<NftRule> {
         // A guest that reaches another one, or itself, by an address outside. Both are on the same link, so the answer
         // would not pass the gateway.
         NftRule::new("ct status dnat ip saddr . ip daddr @within4", "masquerade"),
+        // This host's own connection. The guest might have another way to the address outside.
+        NftRule::new("ct status dnat fib saddr type local ip daddr @clients4", "masquerade"),
         NftRule::new("ip daddr @clients4", "return"),
         NftRule::new("", "snat ip to ip saddr map @from-guest4"),
         // After a hand-over, a server may send before its client does. This host does not know the connection yet.

@@ -7,12 +7,14 @@ use pvc_network::firewall::Firewall;
 use pvc_network::{Outcome, Reconciler as _};
 
 use crate::lab::{NEVER, SOON, runtime};
-use crate::plans::{managed, site};
+use crate::plans::{forward, managed, site};
 use crate::routing::Lab;
 
 fn plan() -> HostPlan {
     let mut plan = Lab::plan(&[], &[]);
-    managed(std::sync::Arc::make_mut(&mut plan.networks[1])).translation.nat = true;
+    let translation = &mut managed(std::sync::Arc::make_mut(&mut plan.networks[1])).translation;
+    translation.nat = true;
+    translation.forwards.push(forward("tcp 192.0.2.50:25 to 10.2.0.7:25"));
     plan
 }
 
@@ -66,6 +68,9 @@ fn the_host_needs_no_entry_and_only_the_greedy_network_is_limited() {
     assert!(!lab.first.asks("192.0.2.2:623", NEVER) && !lab.outside.pings("10.1.0.7", NEVER));
     assert!(lab.second.asks("192.0.2.2:623", SOON) && lab.host.pings("10.2.0.7", SOON));
     assert_eq!(lab.second.connects("10.255.0.1:7741", NEVER), None);
+    lab.host.ip(&["addr add 192.0.2.50/32 dev upstream0"]);
+    lab.second.listen("0.0.0.0:25");
+    assert_eq!(lab.host.connects("192.0.2.50:25", SOON), Some(Ok(())), "its own port forwards need tracking");
     fill(&lab, &[85, 10], "[ASSURED]");
     assert!(lab.first.asks("192.0.2.2:623", SOON));
     fill(&lab, &[85], "[UNREPLIED]");

@@ -125,6 +125,10 @@ fn guests_are_reached_by_ports_and_addresses_outside() {
         assert_eq!(source(guest, "192.0.2.9:443"), seen);
         assert_eq!(source(guest, "192.0.2.50:8443"), seen);
     }
+    // So does the primary, whose daemon may need a mail server or a sign-on provider there.
+    assert_eq!(source(&lab.host, "192.0.2.9:443"), "10.1.0.1");
+    assert_eq!(source(&lab.host, "192.0.2.50:8443"), "10.1.0.1");
+    assert!(lab.host.connects("192.0.2.1:443", SOON).is_some(), "its other addresses are its own");
 
     // The users' rules see the guest, not the address outside.
     let mut network = (*plan.networks[0]).clone();
@@ -138,6 +142,7 @@ fn guests_are_reached_by_ports_and_addresses_outside() {
     lab.host.ip(&["addr del 192.0.2.50/32 dev upstream0"]);
     lab.outside.ip(&["addr add 192.0.2.50/32 dev eth0"]);
     assert_eq!(source(&lab.second, "192.0.2.50:80"), "10.2.0.7");
+    assert_eq!(source(&lab.host, "192.0.2.50:80"), "192.0.2.1");
 
     host.reconcile(&Lab::plan(&[], &[]));
     assert!(lab.outside.connects("192.0.2.9:443", SOON).is_some(), "without the forward, the host answers");
