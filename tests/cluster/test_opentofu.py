@@ -259,6 +259,24 @@ def test_each_resource_is_imported_and_read_with_a_token(start_cluster):
 
 
 @pytest.mark.long
+def test_an_apply_warns_of_a_rule_that_a_running_vm_breaks(start_cluster):
+    start_cluster("--hosts 2")
+    rule = """
+        resource "pvc_affinity_rule" "licence" {
+          name  = "licence"
+          kind  = "on-nodes"
+          vms   = [pvc_vm.a.name]
+          nodes = ["hv1"]
+        }"""
+    tofu = Tofu(HEADER + ONE_VM.replace("nics ", 'home = "hv2"\n nics') + rule)
+    assert "affinity/licence is broken by" in tofu.apply()
+    tofu.edit('["hv1"]', '["hv2"]')
+    assert "is broken" not in tofu.apply()
+    tofu.edit('["hv2"]', '["hv1"]')
+    assert "pvc cluster balance" in tofu.apply()
+
+
+@pytest.mark.long
 def test_a_vm_stays_in_the_state_when_its_apply_fails_or_is_interrupted(start_cluster):
     start_cluster("--hosts 1")
     config = ONE_VM.replace("nics ", 'wait_for = "ipv4"\n wait_seconds = 2\n nics')

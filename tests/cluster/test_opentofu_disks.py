@@ -1,5 +1,6 @@
 """What becomes of volumes when the provider changes, replaces and destroys VMs. After each apply, a second plan must be empty."""
 
+import json
 import subprocess
 from itertools import combinations
 
@@ -25,6 +26,21 @@ def test_a_boot_disk_is_taken_back_after_its_apply_has_failed(start_cluster):
     tofu.edit(change, "allow_restart")
     tofu.apply()
     assert [disk["volume"] for disk in spec("a")["disks"]] == ["a-root", "a-data"]
+
+
+@pytest.mark.long
+def test_the_boot_order_stays_as_written_when_the_devices_change(start_cluster):
+    start_cluster("--hosts 1")
+    order = ["disk", "disk2", "network2"]
+    tofu = Tofu(HEADER + ONE_VM.replace("nics ", f"running = false\n boot_order = {json.dumps(order)}\n nics"))
+    tofu.apply()
+    tofu.edit("disks = { root", 'boot_disk = "green"\n disks = { green = { size = "2M" }, root')
+    tofu.apply()
+    assert spec("a")["disks"][0]["volume"] == "a-green"
+    assert spec("a")["bootOrder"] == order
+    tofu.edit("nics ", 'first_nic = "two"\n nics ')
+    tofu.apply()
+    assert spec("a")["bootOrder"] == order
 
 
 def test_a_replacement_loses_no_data_that_the_plan_does_not_name(start_cluster):

@@ -1,7 +1,9 @@
 //! `pvc_affinity_rule`.
 
 use pvc_proto::call::Reflected as _;
-use pvc_proto::v1::{CreateRuleRequest, DeleteRuleRequest, GetRuleRequest, RuleSpec, UpdateRuleRequest};
+use pvc_proto::v1::{
+    CreateRuleRequest, DeleteRuleRequest, GetRuleRequest, Rule, RuleSpec, UpdateRuleRequest,
+};
 use serde_json::{Value, json};
 
 use super::{Change, Resource};
@@ -9,6 +11,7 @@ use crate::call::request_id;
 use crate::failure::Failure;
 use crate::provider::api::Api;
 use crate::provider::messages::{mask, message, shown};
+use crate::provider::protocol::Diagnostic;
 use crate::provider::schema::{Attribute, Type, attributes};
 use crate::provider::value::text;
 
@@ -16,6 +19,15 @@ pub(super) struct Rules;
 
 fn name(state: &Value) -> String {
     text(&state["name"]).to_owned()
+}
+
+/// A rule moves no VM that runs already.
+fn warn_if_broken(rule: &Rule, change: &mut Change) {
+    if !rule.broken_by.is_empty() {
+        let summary =
+            format!("affinity/{} is broken by {}", name(&change.planned), rule.broken_by.join(", "));
+        change.diagnostics.push(Diagnostic::warning(summary, "To repair this: pvc cluster balance"));
+    }
 }
 
 #[tonic::async_trait(?Send)]
@@ -42,8 +54,11 @@ impl Resource for Rules {
 
     async fn create(&self, api: &Api, change: &mut Change) -> Result<(), Failure> {
         let spec = Some(message(&change.planned, &[])?);
-        api.call(CreateRuleRequest { name: name(&change.planned), spec, request_id: request_id() }).await?;
+        let rule = api
+            .call(CreateRuleRequest { name: name(&change.planned), spec, request_id: request_id() })
+            .await?;
         change.is_created = true;
+        warn_if_broken(&rule, change);
         Ok(())
     }
 
@@ -56,7 +71,8 @@ impl Resource for Rules {
             expected_revision: 0,
             request_id: request_id(),
         };
-        api.call(request).await.map(drop)
+        warn_if_broken(&api.call(request).await?, change);
+        Ok(())
     }
 
     async fn delete(&self, api: &Api, state: &mut Value) -> Result<(), Failure> {

@@ -25,10 +25,14 @@ const HOT_PLUGGED: [&str; 4] = ["disks", "nics", "vcpus", "memory"];
 
 /// Names only the fields that the change touches. None: it touches none.
 pub(super) fn update_request(vm: &Vm, change: &Change) -> Result<Option<UpdateVmRequest>, Failure> {
-    let changed = mask::<VmSpec>(|attribute| {
-        change.changes(attribute)
-            || attribute == "disks" && change.changes("boot_disk")
-            || attribute == "nics" && change.changes("first_nic")
+    let changes_disks = change.changes("disks") || change.changes("boot_disk");
+    let changes_nics = change.changes("nics") || change.changes("first_nic");
+    let changed = mask::<VmSpec>(|attribute| match attribute {
+        "disks" => changes_disks,
+        "nics" => changes_nics,
+        // Otherwise the cluster would adjust the order, so that it means the same devices as before.
+        "boot_order" if !change.planned[attribute].is_null() && (changes_disks || changes_nics) => true,
+        _ => change.changes(attribute),
     });
     let changed_spec = Some(vm_devices::spec(vm, change)?);
     Ok((!changed.paths.is_empty()).then(|| UpdateVmRequest {
