@@ -43,8 +43,9 @@ pub fn between(old: &VmSpec, new: &VmSpec, file: Option<&VmSpec>) -> Result<Vec<
     for name in fields {
         let (before, after) = (old.get(name).unwrap_or(&none), new.get(name).unwrap_or(&none));
         let is_omitted = file.as_ref().is_some_and(|file| !file.contains_key(name));
+        let is_lost = is_omitted && (before.is_string() || *before == true);
         if before != after {
-            field(name, before, if is_omitted && before.is_string() { &none } else { after }, &mut changes);
+            field(name, before, if is_lost { &none } else { after }, &mut changes);
         }
     }
     changes.sort_by_key(|change| match change {
@@ -228,16 +229,22 @@ mod tests {
         let old = VmSpec {
             cloud_init: Some(CloudInit::default()),
             firmware: Firmware::Uefi.into(),
+            tpm: Some(true),
             disks: disks(["root", "data"]),
             ..VmSpec::default()
         };
         let file = VmSpec { disks: disks(["data", "root"]), ..VmSpec::default() };
-        let new = VmSpec { firmware: Firmware::Bios.into(), ..file.clone() };
+        let new = VmSpec { firmware: Firmware::Bios.into(), tpm: Some(false), ..file.clone() };
         let changes = between(&old, &new, Some(&file)).expect("JSON");
         let lines: Vec<String> = changes.iter().map(ToString::to_string).collect();
         assert_eq!(
             lines,
-            ["- cloudInit", "- firmware FIRMWARE_UEFI", "~ order of disks: root, data → data, root"]
+            [
+                "- cloudInit",
+                "- firmware FIRMWARE_UEFI",
+                "- tpm true",
+                "~ order of disks: root, data → data, root"
+            ]
         );
     }
 }

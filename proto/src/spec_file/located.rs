@@ -128,6 +128,8 @@ pub fn without_advice(message: &str) -> String {
 pub fn read(text: &str) -> Result<Located, NotYaml> {
     let mut options = serde_saphyr::Options::default();
     options.with_snippet = false;
+    // A text such as the commit 8e12345 looks like an infinite number.
+    options.non_finite_float_policy = serde_saphyr::NonFiniteFloatPolicy::PassThrough;
     let spanned: Spanned<Value> = serde_saphyr::from_str_with_options(text, options).map_err(|error| {
         let place = error.location().map(|at| Place { line: at.line(), column: at.column() });
         let message = without_advice(&error.without_snippet().to_string());
@@ -252,7 +254,7 @@ mod tests {
 
     #[test]
     fn a_number_of_any_length_can_be_text() {
-        for typed in ["89490200001234567890", "-89490200001234567890", &"9".repeat(60)] {
+        for typed in ["89490200001234567890", "-89490200001234567890", &"9".repeat(60), "8e12345", ".inf"] {
             assert_eq!(read(typed).unwrap().text(), Some(typed));
         }
     }
