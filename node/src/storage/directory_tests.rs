@@ -281,6 +281,22 @@ async fn back_to_a_snapshot_and_a_late_host_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_rollback_to_an_unreadable_snapshot_has_not_begun() {
+    let (directory, pool) = pool();
+    let snapshot: Name = "old".parse().expect("a name");
+    pool.create(uid(1), MIB).await.expect("made");
+    let before = pool.attach(uid(1)).await.expect("its file");
+    // Nobody can open a socket.
+    let socket = directory.path().join("socket");
+    drop(std::os::unix::net::UnixListener::bind(&socket).expect("a socket"));
+    std::fs::rename(socket, pool.snapshot_path(uid(1), &snapshot)).expect("renamed");
+    let error =
+        pool.roll_back(uid(1), &snapshot, uid(91), MIB, &Work::unattended()).await.expect_err("unreadable");
+    assert!(matches!(error, StorageError::NotBegun(_)), "{error:?}");
+    assert_eq!(pool.attach(uid(1)).await.expect("its file"), before);
+}
+
+#[tokio::test]
 async fn a_copy_that_the_hypervisor_fills_becomes_a_snapshot_or_leaves_nothing() {
     let (directory, pool) = pool();
     pool.create(uid(1), 8 * MIB).await.expect("made");

@@ -56,7 +56,10 @@ impl DirectoryStorage {
         let mut before = self.contents(volume)?;
         if !before.contains(&new) {
             if self.size_of(&new)?.is_none() {
-                self.copy_snapshot(volume, snapshot, &new, size_bytes, work)?;
+                self.copy_snapshot(volume, snapshot, &new, size_bytes, work).map_err(|error| {
+                    let is_final = error.is_lack_of_room() || matches!(error, StorageError::Io { .. });
+                    if is_final { StorageError::NotBegun(error.into()) } else { error }
+                })?;
             }
             let pointer = before[before.len() - 1].with_extension("next");
             self.make(&pointer, 0, |file| Ok(file.write_all(name.as_bytes())?))?;
@@ -87,9 +90,7 @@ impl DirectoryStorage {
             copy(&from, to, size, || self.room(), work)?;
             Ok(to.set_modified(UNWRITTEN)?)
         });
-        made.map(drop).map_err(|error| {
-            if error.is_lack_of_room() { StorageError::NotBegun(error.into()) } else { error }
-        })
+        made.map(drop)
     }
 
     /// Deletes all files of the volume, and its snapshots.
