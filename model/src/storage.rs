@@ -32,7 +32,11 @@ pub struct StorageHealth {
     pub degraded_arrays: BTreeSet<String>,
     /// Pools whose server would keep this host's locks after its death, as with NFS 3.
     pub lasting_locks: BTreeSet<Name>,
+    /// Pools that this host can read, but not write. They still serve CDs and backups.
+    pub read_only: BTreeSet<Name>,
 }
+
+pub const READ_ONLY: &str = "its file system is read-only";
 
 /// The state of a pool on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,6 +80,7 @@ impl PoolSummary {
             let usable =
                 reported.iter().filter(|(pool, state)| fault(identities.get(*pool), state).is_none());
             (reported.is_empty() || usable.count() == seen.len())
+                && node.status.facts.storage.read_only.is_empty()
                 && world.pools.values().all(|pool| pool.spec.is_on(&node.meta.name))
         };
         let incomplete = world.nodes.values().filter(|node| !has_all(node));
@@ -131,7 +136,8 @@ impl<'w> Pools<'w> {
         let node = self.world.nodes.get(node)?;
         vm.spec.disks.iter().find_map(|disk| {
             let pool = self.world.pool_of(disk);
-            let lack = self.lack(node, &pool)?;
+            let is_refused = disk.is_written() && node.status.facts.storage.read_only.contains(&pool);
+            let lack = self.lack(node, &pool).or_else(|| is_refused.then(|| READ_ONLY.to_owned()))?;
             Some((pool, lack))
         })
     }

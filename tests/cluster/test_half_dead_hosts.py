@@ -244,6 +244,22 @@ def test_a_full_pool_only_pauses_a_vm_with_a_scsi_disk(start_cluster):
     assert running_on("db") == "hv1" and "lastRestart" not in status("db")
 
 
+def test_a_vm_that_a_full_pool_has_paused_resumes_on_a_host_with_room(start_cluster):
+    hosts = start_cluster("--hosts 2")
+    for host, size in [("hv1", "100M"), ("hv2", "2G")]:
+        hosts.local(f"exec {host} mkdir /var/lib/pvc/small")
+        hosts.local(f"exec {host} mount -t tmpfs -o size={size} small /var/lib/pvc/small")
+    pvc("storage pool add small --local-directory /var/lib/pvc/small")
+    Path("db").write_bytes(writing_boot_sector())
+    volume("import db db --raw --pool small --node hv1")
+    volume("resize db 200M")
+    start("db", "hv1", "--disk db")
+    wait_for("its pause", lambda: "can't be read or written" in status("db").get("reason", ""), within=60, every=1)
+    pvc("vm migrate db -t hv2")
+    wait_for("its resumption", lambda: "running" in hosts.local("exec hv2 virsh domstate db"), within=30, every=1)
+    wait_for("the end of its fault", lambda: not status("db").get("reason") and not fault("vm-stalled.db"), within=30, every=1)
+
+
 def test_a_frozen_libvirtd(start_cluster):
     hosts = start_cluster("--hosts 1")
     start("db", "hv1")
@@ -254,6 +270,61 @@ def test_a_frozen_libvirtd(start_cluster):
     assert running_on("db") == "hv1" and "lastRestart" not in status("db")
 
 
+def floating_host(hosts):
+    return next((host for host in hosts.daemons() if ".0.9/" in hosts.local(f"exec {host} ip -o address")), None)
+
+
+def test_the_primary_keeps_its_address_while_its_libvirtd_is_frozen(start_cluster):
+    hosts = start_cluster()
+    primary = wait_for("the address", lambda: floating_host(hosts))
+    hosts.local(f"exec {primary} pkill -STOP -x libvirtd")
+    for number in range(30):
+        pvc(f"vm create vm{number} --vcpus 1 --memory 32M")
+        assert floating_host(hosts) == primary, number
+        time.sleep(1)
+    hosts.local(f"exec {primary} pkill -CONT -x libvirtd")
+
+
+def test_a_primary_whose_switch_port_loses_jumbo_frames_hands_over(start_cluster):
+    hosts = start_cluster()
+    host = max(set(hosts.daemons()) - {pvc("status")["leader"]})
+    pvc(f"node primary {host}")
+    start("db", host)
+    port = ["ip", "-n", hosts.hub, "link", "set", f"{host}-c", "mtu"]
+    command(*port, "1500")
+    pvc("vm meta db", *(f"--set={key}={'x' * 1000}" for key in "abc"))
+    assert "no assignments" in wait_for("its fault", lambda: fault(f"node-unfit.{host}"), within=60, every=1)
+    assert floating_host(hosts) not in (host, None)
+    pvc(f"vm create web --vcpus 1 --memory 32M --home {host} --start")
+    assert running_on("web") != host
+    command(*port, "9000")
+    wait_for("its end", lambda: not fault(f"node-unfit.{host}"), within=90, every=1)
+    assert running_on("db") == host and "lastRestart" not in status("db")
+
+
+def test_a_vm_outlasts_a_pool_that_turns_read_only(start_cluster, guest, request):
+    command("mkfs.ext4", "-q", "-e", "remount-ro", "pool.ext4", "300M")
+    device = command("losetup", "--find", "--show", "pool.ext4").strip()
+    request.addfinalizer(lambda: command("losetup", "--detach", device))
+    hosts = start_cluster("--hosts 1")
+    hosts.local("exec hv1 mkdir /var/lib/pvc/nas")
+    hosts.local(f"exec hv1 mount {device} /var/lib/pvc/nas")
+    pvc("storage pool add nas --directory /var/lib/pvc/nas")
+    pvc("cluster set --hang-timeout 30s")  # for the second wait below
+    start_writer(hosts, guest, "hv1", "nas")
+    emulator = hosts.local("exec hv1 pgrep -F /run/libvirt/qemu/db.pid")
+    Path(f"/sys/fs/ext4/{Path(device).name}/trigger_fs_error").write_text("test")
+    assert "read-only" in wait_for("the pool's fault", lambda: fault("pool.hv1"), within=60, every=1)
+    wait_for("its state", lambda: status("db")["phase"] == "VM_PHASE_BLOCKED", within=60, every=1)
+    time.sleep(45)
+    assert hosts.local("exec hv1 pgrep -F /run/libvirt/qemu/db.pid") == emulator
+    # The guest keeps the failed file system in use, so a copy stands in for the repaired one.
+    hosts.local("exec hv1 cp -a /var/lib/pvc/nas /var/lib/pvc/repaired")
+    hosts.local("exec hv1 mount --bind /var/lib/pvc/repaired /var/lib/pvc/nas")
+    wait_for("its restart", lambda: running_on("db"), within=90, every=1)
+    assert not fault("pool.hv1")
+
+
 @pytest.mark.needs("bindfs")
 def test_a_hung_mount(start_cluster, guest):
     hosts = start_cluster("--hosts 2")
@@ -261,13 +332,16 @@ def test_a_hung_mount(start_cluster, guest):
     hosts.local(f"exec hv2 bindfs --multithreaded {hosts.folder}/shared {SHARED}")
     start_writer(hosts, guest, "hv2", "shared")
     start("diskless", "hv2")
+    start("unwanted", "hv2", "--disk unwanted:4M")
     hosts.local("exec hv2 pkill -STOP -x bindfs")
     wait_until_blocked("db", "storage pool shared does not answer")
+    pvc("vm stop unwanted --no-wait")
     refused("vm migrate db", "pvc node fence hv2 --force")
     earlier = writes("db")
     assert wait_for_recovery("db") == "hv1"
     assert "it migrated live from hv2 to hv1" in pvc("vm history diskless", text=True)
     assert "vm/db is blocked" in pvc("cluster incidents", text=True)
+    assert status("unwanted")["phase"] == "VM_PHASE_STOPPED"
     assert_writer_goes_on(earlier)
 
 

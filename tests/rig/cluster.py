@@ -78,6 +78,7 @@ def counter(pid: int, file: str, name: str) -> int:
 class Cluster:
     def __init__(self, name: str, state: Path) -> None:
         self.command, self.folder = f"pvc-local --name {name} --state {state}", state / name
+        self.hub = f"pvc-{name}-hub"
         self.has_bmcs = False
         self.dead: set[str] = set()
 

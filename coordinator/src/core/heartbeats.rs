@@ -30,6 +30,8 @@ pub struct Heartbeat {
     pub store: Option<StoreHealth>,
     /// On a coordinator: nodes whose heartbeats it has received lately, and how long ago.
     pub heard: Vec<(Name, Duration)>,
+    /// The node has a lease, but its view has been too old for it for some seconds.
+    pub lacks_assignments: bool,
 }
 
 /// How busy a node is.
@@ -92,6 +94,7 @@ struct Heard {
     sequence: u64,
     load: Load,
     store: Option<StoreHealth>,
+    lacks_assignments: bool,
 }
 
 #[derive(Debug)]
@@ -194,7 +197,7 @@ impl Heartbeats {
     pub fn record(&self, node: &Name, beat: Heartbeat) -> bool {
         let mut inner = self.inner.lock();
         let now = Instant::now();
-        let Heartbeat { session, sequence, load, progress, store, heard: others } = beat;
+        let Heartbeat { session, sequence, load, progress, store, heard: others, lacks_assignments } = beat;
         let news = match inner.heard.get_mut(node) {
             // A delayed or repeated heartbeat says nothing new.
             Some(known) if (session, sequence) <= (known.session, known.sequence) => {
@@ -203,11 +206,12 @@ impl Heartbeats {
             Some(known) => {
                 let silent = now - known.at > Duration::from_secs(1);
                 let unbroken = if silent { now } else { known.unbroken };
-                *known = Heard { at: now, unbroken, session, sequence, load, store };
+                *known = Heard { at: now, unbroken, session, sequence, load, store, lacks_assignments };
                 silent
             }
             None => {
-                let heard = Heard { at: now, unbroken: now, session, sequence, load, store };
+                let heard =
+                    Heard { at: now, unbroken: now, session, sequence, load, store, lacks_assignments };
                 inner.heard.insert(node.clone(), heard);
                 true
             }
@@ -294,6 +298,11 @@ impl Heartbeats {
             _ => Duration::ZERO,
         };
         before + inner.silence_in_term(node)
+    }
+
+    /// What the node's last heartbeat in this term has said.
+    pub fn lacks_assignments(&self, node: &Name) -> bool {
+        self.inner.lock().heard.get(node).is_some_and(|heard| heard.lacks_assignments)
     }
 
     pub fn was_heard_in_term(&self, node: &Name) -> bool {
@@ -480,6 +489,7 @@ mod tests {
             progress: progress.into_iter().collect(),
             store: None,
             heard: Vec::new(),
+            lacks_assignments: false,
         }
     }
 

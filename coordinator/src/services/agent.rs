@@ -63,6 +63,7 @@ impl Agents {
             progress: progress.collect::<Result<_, Status>>()?,
             store: request.store.as_ref().map(store_health),
             heard: request.heard.iter().enumerate().map(heard).collect::<Result<_, Status>>()?,
+            lacks_assignments: request.lacks_assignments,
         };
         let ack = self.0.core.heartbeat(&node, beat);
         let ack = ack.map_err(|error| status::submit(&error, self.0.leader().as_ref()))?;

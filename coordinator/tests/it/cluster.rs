@@ -278,6 +278,7 @@ pub fn beat(sequence: u64) -> Heartbeat {
         progress: Vec::new(),
         store: None,
         heard: Vec::new(),
+        lacks_assignments: false,
     }
 }
 

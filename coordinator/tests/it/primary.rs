@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pvc_coordinator::core::{Coordinator, SubmitError};
+use pvc_coordinator::core::{Coordinator, Heartbeat, SubmitError};
 use pvc_model::command::{Ending, PrimaryReport};
 use pvc_model::node::NodeFacts;
 use pvc_model::primary::{LEASE, Primary, PrimaryPhase};
@@ -23,18 +23,21 @@ const NODES: [&str; 3] = ["hv1", "hv2", "hv3"];
 /// Sends the heartbeats of all three nodes to the current leader.
 struct Beating {
     silent: Arc<Mutex<BTreeSet<&'static str>>>,
+    without_assignments: Arc<Mutex<BTreeSet<Name>>>,
 }
 
 impl Beating {
     fn begin(cluster: &Cluster) -> Beating {
         let silent: Arc<Mutex<BTreeSet<&'static str>>> = Arc::default();
-        let beating = Beating { silent: silent.clone() };
+        let without_assignments: Arc<Mutex<BTreeSet<Name>>> = Arc::default();
+        let beating = Beating { silent: silent.clone(), without_assignments: without_assignments.clone() };
         let all: Vec<Coordinator> = cluster.coordinators.values().cloned().collect();
         tokio::spawn(async move {
             for sequence in 1..u64::MAX {
                 for node in NODES.into_iter().filter(|node| !silent.lock().contains(node)) {
+                    let lacks_assignments = without_assignments.lock().contains(&name(node));
                     for there in &all {
-                        drop(there.heartbeat(&name(node), beat(sequence)));
+                        drop(there.heartbeat(&name(node), Heartbeat { lacks_assignments, ..beat(sequence) }));
                     }
                 }
                 sleep(Duration::from_millis(500)).await;
@@ -96,6 +99,22 @@ async fn a_silent_primary_is_followed_within_three_seconds_and_stays_followed() 
     beating.all_again();
     sleep(Duration::from_secs(120)).await;
     assert_eq!(primary(&cluster).await, second, "it does not go back");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_assignments_is_unfit_and_neither_stays_nor_becomes_the_primary() {
+    let (cluster, beating, first) = started().await;
+    let (_, leader) = cluster.leader().await;
+    let fit = leader.leader().expect("it leads");
+    let unfit: Vec<Name> = NODES.map(name).into_iter().filter(|node| *node != fit).collect();
+    assert!(unfit.contains(&first.node));
+    beating.without_assignments.lock().extend(unfit.clone());
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(primary(&cluster).await.phase, PrimaryPhase::HandingOver { to: fit.clone() });
+    sleep(Duration::from_secs(25)).await;
+    let world = leader.world();
+    let has_fault = |node: &Name| world.faults.contains_key(&name(&format!("node-unfit.{node}")));
+    assert!(unfit.iter().all(has_fault) && !has_fault(&fit), "{:?}", world.faults);
 }
 
 #[tokio::test(start_paused = true)]

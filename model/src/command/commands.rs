@@ -604,6 +604,10 @@ pub enum Command {
         node: Name,
         reachability: Reachability,
     },
+    /// Its heartbeats say so. Its next facts end that.
+    RecordLackOfAssignments {
+        node: Name,
+    },
     /// Changes a node's role to coordinator or hypervisor.
     SetNodeRole {
         node: Name,

@@ -21,7 +21,7 @@ use super::storage::disk_copies::Newest;
 use crate::feature;
 use crate::name::Name;
 use crate::task::{TaskKind, TaskState};
-use crate::vm::{MigrationPhase, Observed, ObservedPhase, Power, Vm};
+use crate::vm::{DISK_ERROR, MigrationPhase, Observed, ObservedPhase, Power, Vm};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct MigrationReport {
@@ -163,11 +163,12 @@ fn end_at_target(draft: &mut Draft<'_>, vm: &Vm, cost: &str) {
     }
     settle_home(&mut vm, &migration.to, migration.permanent);
     let epoch = vm.placement.as_ref().map_or(0, |p| p.epoch);
+    let awaits_disk = before.as_ref().is_some_and(Observed::awaits_disk);
     vm.observed = Some(Observed {
         node: migration.to.clone(),
         epoch,
         phase: ObservedPhase::Running,
-        reason: String::new(),
+        reason: if awaits_disk { DISK_ERROR } else { "" }.to_owned(),
         // 0, because the target does not know the present intent yet. This observation must not prove that
         // the VM is off.
         seen_intent: 0,

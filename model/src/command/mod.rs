@@ -418,6 +418,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::SetReachability { node, reachability } => {
             node::set_reachability(world, node, *reachability, context)
         }
+        Command::RecordLackOfAssignments { node } => report::lack_of_assignments(world, node, context),
         Command::SetNodeRole { node, role } => node::set_role(world, node, *role, context),
         Command::FenceNode { name, confirmed_off, force } => {
             fence::by_person(world, name, *confirmed_off, *force, context)

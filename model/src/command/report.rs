@@ -72,6 +72,23 @@ impl GuestFacts {
     }
 }
 
+/// The leader records it in the node's place, because reports are lost on the same way.
+pub(super) fn lack_of_assignments(
+    world: &World,
+    node: &Name,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let mut node = Node::clone(world.node(node)?);
+    let mut draft = Draft::new(world, "", context);
+    if node.status.facts.problem.is_empty() {
+        node.status.facts.problem =
+            "its heartbeats arrive, but it receives no assignments; check the MTU of its link and switch port".to_owned();
+        node.meta.updated = draft.context.now;
+        draft.put(Object::Node(node));
+    }
+    Ok(draft.finish())
+}
+
 pub(super) fn report(
     world: &World,
     node: &Name,

@@ -82,6 +82,16 @@ pub struct Observed {
     pub forced_off: bool,
 }
 
+/// The reason of a guest that its node resumes by itself. Nodes of different releases compare it.
+pub const DISK_ERROR: &str = "it is paused, because one of its disks can't be read or written: the storage pool is full or \
+    fails, or after an instant restore its backup is unreachable or damaged; it resumes automatically when the disk works again";
+
+impl Observed {
+    pub fn awaits_disk(&self) -> bool {
+        self.reason == DISK_ERROR
+    }
+}
+
 /// A disk that was removed from the spec while the VM ran. The guest may still write to it, so the volume stays in use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeavingDisk {

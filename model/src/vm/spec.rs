@@ -72,6 +72,10 @@ pub struct IoLimits {
 }
 
 impl Disk {
+    pub fn is_written(&self) -> bool {
+        !self.read_only && !self.cdrom
+    }
+
     /// An existing volume, writable on virtio.
     pub fn new(volume: Name, pool: Name) -> Self {
         Disk {

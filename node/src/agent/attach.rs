@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use pvc_model::storage::READ_ONLY;
 use pvc_model::vm::Disk;
 use pvc_model::volume::Volume;
 use pvc_model::{Name, Uid, Vm};
@@ -49,6 +50,9 @@ async fn prepare(pools: &Pools, disk: &Disk, volume: Option<&Volume>) -> Result<
         ));
     }
     if let Some(pool) = pool.filter(|_| !disk.read_only) {
+        if disk.is_written() && pool.is_read_only().await {
+            return Err(format!("storage pool {} can't be used: {READ_ONLY}", volume.spec.pool));
+        }
         pool.take_over(volume.meta.uid).await.map_err(|error| error.to_string())?;
     }
     let resolved = ResolvedDisk::of(disk, volume, source);

@@ -228,7 +228,12 @@ impl Agent {
     /// Lets a guest go on. After a disk error it would only stop again where there is no room.
     fn spawn_go_on(&mut self, vm: &Vm, after_disk_error: bool) {
         let (uid, deps) = (vm.uid(), self.deps.clone());
-        let volumes = vm.spec.disks.iter().filter_map(|disk| self.view.volume(&disk.volume));
+        let volumes = vm
+            .spec
+            .disks
+            .iter()
+            .filter(|disk| disk.is_written())
+            .filter_map(|disk| self.view.volume(&disk.volume));
         let pools: BTreeSet<Name> = volumes.map(|volume| volume.spec.pool.clone()).collect();
         self.works.spawn(async move {
             if after_disk_error && !attach::have_room(&deps.pools.now(), &pools).await {

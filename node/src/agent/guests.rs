@@ -7,7 +7,7 @@ use pvc_model::command::{CountedGuest, VmReport};
 use pvc_model::disk_move::DiskMoveReport;
 use pvc_model::guard::Isolation;
 use pvc_model::network::Attachment;
-use pvc_model::vm::{Observed, ObservedPhase, why_unfound};
+use pvc_model::vm::{Observed, ObservedPhase, Placement, why_unfound};
 use pvc_model::written::clip;
 use pvc_model::{Uid, Vm, feature};
 use tokio::time::Instant;
@@ -71,7 +71,7 @@ impl Agent {
         for ending in self.deps.hypervisor.endings() {
             self.endings.insert(ending.uid, ending);
         }
-        self.count_running(&guests);
+        self.note_guests(&guests);
         self.note_unknown_guests(&guests);
         self.pending.clear();
         self.count = self.counted(&guests).await;
@@ -113,8 +113,9 @@ impl Agent {
         }
     }
 
-    /// For the heartbeats. When they report no guest, the leader ends the node's fence and unblocks its host in Ceph.
-    pub(super) fn count_running(&self, guests: &[Guest]) {
+    /// When the heartbeats report no guest, the leader ends the node's fence and unblocks its host in Ceph.
+    pub(super) fn note_guests(&self, guests: &[Guest]) {
+        self.feed.set_guests(guests.iter().map(|guest| guest.uid).collect());
         self.payload.lock().vms_running = guests.iter().filter(|g| !g.incoming).count() as u32;
     }
 
@@ -228,6 +229,19 @@ impl Agent {
     /// the pause is returned. Otherwise a hypervisor that fails at once would be called in an endless loop.
     fn act(&mut self, vm: &Vm, guest: Option<&Guest>, action: Action, now: Instant) -> Option<Instant> {
         let uid = vm.uid();
+        // To end the guest, libvirt would wait for the mount, and meanwhile neither list nor migrate the others.
+        let is_only_guest = |guest: &Guest| {
+            let is_its_placement = |placement: &Placement| {
+                placement.node == self.deps.me && placement.epoch <= guest.stamp.epoch
+            };
+            vm.migration.is_none() && vm.placement.as_ref().is_some_and(is_its_placement)
+        };
+        if action == Action::PowerOff
+            && guest.is_some_and(is_only_guest)
+            && self.hangs.has_silent_mount(&self.view, vm)
+        {
+            return None;
+        }
         let memory = self.memories.entry(uid).or_default();
         // NICs can be changed during other work, except while the guest migrates to another host.
         let at_nics = memory.nics.busy && matches!(action, Action::Migrate { .. } | Action::Nics);

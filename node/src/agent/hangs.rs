@@ -9,6 +9,7 @@ use std::time::Duration;
 use pvc_model::disk_move::DiskMovePhase;
 use pvc_model::hang::Hang;
 use pvc_model::plan::is_short_of_memory;
+use pvc_model::pool::PoolKind;
 use pvc_model::storage::StorageHealth;
 use pvc_model::{Name, Uid, Vm};
 use tokio::time::Instant;
@@ -53,8 +54,11 @@ impl SilentPool {
     const PROBES_MIN: u32 = 2;
 
     fn is_hung(&self) -> bool {
-        self.probes >= Self::PROBES_MIN
-            && self.last_progress.is_none_or(|last| last.elapsed() > PROGRESS_WINDOW)
+        self.probes >= Self::PROBES_MIN && !self.has_progress()
+    }
+
+    fn has_progress(&self) -> bool {
+        self.last_progress.is_some_and(|last| last.elapsed() <= PROGRESS_WINDOW)
     }
 }
 
@@ -113,6 +117,13 @@ impl Hangs {
 
     pub fn is_emulator_hung(&self, uid: Uid) -> bool {
         self.emulators.contains(&uid)
+    }
+
+    /// Whether a disk of the VM is in a directory that does not answer.
+    pub fn has_silent_mount(&self, view: &NodeView, vm: &Vm) -> bool {
+        let is_silent =
+            |pool: &Name| self.silent_pools.get(pool).is_some_and(|silent| !silent.has_progress());
+        pools_of(view, vm).any(|pool| is_silent(pool) && !is_in_ceph(view, pool) && !is_in_lvm(view, pool))
     }
 
     /// For users, if the guest has had I/O errors.
@@ -206,6 +217,10 @@ fn pools_of<'v>(view: &'v NodeView, vm: &Vm) -> impl Iterator<Item = &'v Name> {
 
 fn is_in_ceph(view: &NodeView, pool: &Name) -> bool {
     view.ceph.as_ref().is_some_and(|ceph| ceph.pools.contains(pool))
+}
+
+fn is_in_lvm(view: &NodeView, pool: &Name) -> bool {
+    view.pools.iter().any(|added| added.meta.name == *pool && added.spec.kind == PoolKind::LvmThin)
 }
 
 impl Agent {

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pvc_coordinator::core::Loads;
-use pvc_model::Name;
 use pvc_model::health::StoreHealth;
+use pvc_model::{Name, Revision};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -29,6 +29,9 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
 /// leader may be lost, and so may those that the coordinator on this host forwards; then only a third coordinator
 /// reaches the leader.
 pub const ANSWER_SOON: Duration = Duration::from_millis(300);
+
+/// The leader is told when the lease has not covered the view for this long. A new stream takes less.
+const ASSIGNMENTS_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The host's load and the health of its store. Reading them must not block.
 pub trait LoadSource: Send + Sync + 'static {
@@ -57,6 +60,9 @@ pub trait LoadSource: Send + Sync + 'static {
 pub struct HeartbeatPayload {
     pub vms_running: u32,
     pub progress: BTreeMap<Name, WorkProgress>,
+    pub view_revision: Revision,
+    /// What the last heartbeat has said.
+    pub lacks_assignments: bool,
 }
 
 pub struct Heartbeats {
@@ -102,6 +108,7 @@ impl Heartbeats {
         let mut under_way = tokio::task::JoinSet::new();
         let mut sequence = 0;
         let mut due = Instant::now();
+        let mut last_in_step = due;
         loop {
             tokio::time::sleep_until(due).await;
             due = Instant::now() + until_next();
@@ -111,6 +118,7 @@ impl Heartbeats {
                 continue;
             }
             sequence += 1;
+            self.check_view(&mut last_in_step);
             let heartbeat = self.heartbeat(sequence);
             let (link, lease) = (self.link.clone(), self.lease.clone());
             let (incarnation, host) = (self.incarnation.clone(), self.load.clone());
@@ -136,6 +144,15 @@ impl Heartbeats {
         }
     }
 
+    /// Heartbeats are small, and have their own connection. So they may pass a link that drops the assignments.
+    fn check_view(&self, last_in_step: &mut Instant) {
+        let mut payload = self.payload.lock();
+        if !self.lease.is_valid() || self.lease.covers(payload.view_revision) {
+            *last_in_step = Instant::now();
+        }
+        payload.lacks_assignments = last_in_step.elapsed() >= ASSIGNMENTS_PATIENCE;
+    }
+
     fn heartbeat(&self, sequence: u64) -> Heartbeat {
         let payload = self.payload.lock();
         let (load, memory_used_mib) = self.load.load();
@@ -149,6 +166,7 @@ impl Heartbeats {
             progress: payload.progress.values().cloned().collect(),
             store: self.load.store(),
             heard: self.load.heard(),
+            lacks_assignments: payload.lacks_assignments,
         }
     }
 }

@@ -35,6 +35,8 @@ pub struct Heartbeat {
     pub store: Option<StoreHealth>,
     /// On a coordinator: nodes whose heartbeats it has received recently, and how long ago.
     pub heard: Vec<(Name, Duration)>,
+    /// The node has a lease, but its view has been too old for it for some seconds.
+    pub lacks_assignments: bool,
 }
 
 /// The progress of a long operation.

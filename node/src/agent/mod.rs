@@ -8,13 +8,13 @@
 //! guest because this daemon starts, stops, or can't reach any coordinator.
 
 mod attach;
-mod bookmarks;
 mod changes;
 mod convergence;
 pub mod decide;
 mod disk_moves;
 mod disks;
 mod facts;
+mod feed;
 pub mod firmware;
 mod guest_work;
 mod guests;
@@ -46,7 +46,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pvc_model::command::{VmReport, VolumeReport};
 use pvc_model::node::NodeFacts;
@@ -56,8 +55,9 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use crate::hypervisor::Ending;
+use feed::{Feed, StreamState};
 use heartbeat::{HeartbeatPayload, Heartbeats};
-use link::{AssignmentStream, Assignments, GuestCount, LinkError};
+use link::{GuestCount, LinkError};
 use memory::VmMemory;
 pub use settings::{Deps, Settings};
 use view::NodeView;
@@ -80,8 +80,9 @@ pub enum AgentError {
 pub struct Agent {
     deps: Arc<Deps>,
     session: u64,
-    view: NodeView,
-    view_out: watch::Sender<Arc<NodeView>>,
+    feed: Arc<Feed>,
+    /// The view of the present pass. The feed may have a newer one.
+    view: Arc<NodeView>,
     memories: BTreeMap<Uid, VmMemory>,
     works: JoinSet<Done>,
     /// Volumes that are being worked on, and how to cancel that.
@@ -125,18 +126,21 @@ enum Done {
 
 impl Agent {
     pub fn new(deps: Deps) -> (Self, SharedView) {
-        let (view_out, view_in) = watch::channel(Arc::new(NodeView::default()));
+        let deps = Arc::new(deps);
+        let payload: Arc<Mutex<HeartbeatPayload>> = Arc::default();
+        let feed = Arc::new(Feed::new(deps.clone(), payload.clone()));
+        let views = feed.views();
         let agent = Agent {
-            deps: Arc::new(deps),
+            deps,
             session: 0,
-            view: NodeView::default(),
-            view_out,
+            feed,
+            view: Arc::default(),
             memories: BTreeMap::new(),
             works: JoinSet::new(),
             volumes_busy: BTreeMap::new(),
             volume_reports: BTreeMap::new(),
             volumes_wait: BTreeMap::new(),
-            payload: Arc::default(),
+            payload,
             facts: NodeFacts::default(),
             accepted_facts: None,
             reported_at: None,
@@ -152,14 +156,14 @@ impl Agent {
             hardware_at: Some(Instant::now()),
             leftovers: firmware::Leftovers::default(),
         };
-        (agent, view_in)
+        (agent, views)
     }
 
     /// Runs until it is dropped. Returns only when this daemon may no longer act for the node.
     pub async fn run(mut self) -> AgentError {
         let error = match self.begin().await {
             Err(error) => error,
-            Ok(mut stream) => {
+            Ok(stream) => {
                 let heartbeats = Heartbeats {
                     node: self.deps.me.clone(),
                     session: self.session,
@@ -170,14 +174,21 @@ impl Agent {
                     incarnation: self.deps.incarnation.clone(),
                 };
                 let _beating = self.deps.beat.begin(heartbeats);
-                self.serve(&mut stream).await
+                let feed = self.feed.clone();
+                tokio::select! {
+                    biased;
+                    error = feed.follow(stream) => error,
+                    error = self.serve() => error,
+                }
             }
         };
         tracing::error!(%error, "the agent has stopped; the VMs keep running");
         error
     }
 
-    async fn serve(&mut self, stream: &mut Box<dyn AssignmentStream>) -> AgentError {
+    async fn serve(&mut self) -> AgentError {
+        let mut views = self.feed.views();
+        let mut news = self.feed.news();
         let mut wakeups = self.deps.hypervisor.wakeups();
         let mut facts_at = Instant::now() + Duration::from_secs(60);
         let (mut network_health, mut addresses) =
@@ -185,7 +196,14 @@ impl Agent {
         let began = Instant::now();
         let mut known_guests_asked = began;
         loop {
-            // After each slow pass a message may be waiting, and it comes first below.
+            // Without assignments, the guests are only counted.
+            while *news.borrow_and_update() == StreamState::Broken {
+                self.list_guests().await;
+                drop(tokio::time::timeout(feed::RECONNECT_AFTER, news.changed()).await);
+            }
+            let view = views.borrow_and_update().clone();
+            self.adopt(view);
+            // After each slow pass there may be news, and they come first below.
             while let Some(done) = self.works.try_join_next() {
                 self.finish(done);
             }
@@ -211,8 +229,10 @@ impl Agent {
                 tracing::error!(%refusal, "the cluster refused a report");
             }
             // The view does not know a guest that is here: open the stream again, with the guest's UID.
-            let ask_again =
-                !self.unknown_guests.is_empty() && known_guests_asked.elapsed() > Duration::from_secs(30);
+            if !self.unknown_guests.is_empty() && known_guests_asked.elapsed() > Duration::from_secs(30) {
+                known_guests_asked = Instant::now();
+                self.feed.reopen();
+            }
             // Otherwise something may wait for a newer revision alone.
             let is_settled = was_covered
                 && lease.covers(self.view.revision)
@@ -222,16 +242,8 @@ impl Agent {
                 && !self.view.count_guests;
             tokio::select! {
                 biased;
-                told = bookmarks::skip(&mut **stream, &mut self.view, &self.view_out, is_settled), if !ask_again => match told.and_then(|told| self.catch_up(told, &mut **stream)) {
-                    Ok(()) => {}
-                    Err(error) => {
-                        tracing::info!(%error, "the stream of assignments has ended; opening it again");
-                        match self.open_stream().await {
-                            Ok(opened) => *stream = opened,
-                            Err(error) => return error,
-                        }
-                    }
-                },
+                _ = news.changed() => {}
+                _ = views.changed(), if !is_settled => {}
                 Some(done) = self.works.join_next(), if !self.works.is_empty() => self.finish(done),
                 _ = wakeups.changed() => {}
                 Ok(()) = addresses.changed() => {}
@@ -239,23 +251,7 @@ impl Agent {
                 Ok(()) = network_health.changed() => {}
                 () = tokio::time::sleep_until(requeue_at) => {}
             }
-            if ask_again {
-                known_guests_asked = Instant::now();
-                if let Ok(opened) = self.try_open_stream().await {
-                    *stream = opened;
-                }
-            }
         }
-    }
-
-    /// Applies `first` and all queued messages. With one reconciliation for each message, a slow hypervisor would make the
-    /// view lag without limit, and the lease would not cover it.
-    fn catch_up(&mut self, first: Assignments, stream: &mut dyn AssignmentStream) -> Result<(), LinkError> {
-        self.take(first)?;
-        while let Some(queued) = stream.next().now_or_never() {
-            self.take(queued?)?;
-        }
-        Ok(())
     }
 
     fn finish(&mut self, done: Result<Done, JoinError>) {

@@ -13,6 +13,7 @@ pub struct PoolCheck {
     pub state: PoolState,
     /// An error that comes at once, such as a wrong key, says nothing about running guests.
     pub timed_out: bool,
+    pub is_read_only: bool,
 }
 
 /// No storage driver waits for less than this.
@@ -34,7 +35,8 @@ pub async fn look(pools: &Pools, known: BTreeMap<Name, Vec<Uid>>) -> BTreeMap<Na
                 }
             };
             let timed_out = !state.problem.is_empty() && began.elapsed() >= SHORTEST_TIMEOUT;
-            (name, PoolCheck { state, timed_out })
+            let is_read_only = state.problem.is_empty() && pool.is_read_only().await;
+            (name, PoolCheck { state, timed_out, is_read_only })
         }
     };
     futures::future::join_all(pools.iter().map(look)).await.into_iter().collect()

@@ -1,6 +1,4 @@
-//! The agent's session with the cluster: it receives assignments, and sends reports.
-//!
-//! What must never happen here: assignments of an earlier incarnation are applied.
+//! The agent's session with the cluster: its beginning, and its reports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +9,16 @@ use pvc_model::node::NodeFacts;
 use pvc_model::{Revision, feature};
 use tokio::time::Instant;
 
+use super::feed::RECONNECT_AFTER;
 use super::hangs::NO_KVM;
-use super::link::{AssignmentStream, Assignments, GuestCount, LinkError, Report};
+use super::link::{AssignmentStream, GuestCount, LinkError, Report};
+use super::view::NodeView;
 use super::{Agent, AgentError, pool_checks, seeds};
-use crate::ceph;
 use crate::enrollment::StoredImage;
 use crate::hypervisor::HypervisorError;
 
 /// A report that the view does not show after this time is sent again.
 const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(2);
-const RECONNECT_AFTER: Duration = Duration::from_millis(500);
 /// How long a starting daemon waits for its pools before it sends its first report.
 const POOLS_FIRST: Duration = Duration::from_secs(2);
 const BRIDGE_GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -31,7 +29,10 @@ impl Agent {
     /// refused.
     pub(super) async fn begin(&mut self) -> Result<Box<dyn AssignmentStream>, AgentError> {
         loop {
-            let stream = self.open_stream().await?;
+            self.list_guests().await;
+            let Some(stream) = self.feed.open_or_pause().await? else { continue };
+            let view = self.feed.views().borrow().clone();
+            self.adopt(view);
             let known = self.view.node.as_ref().map_or(0, |n| n.status.session);
             self.session = known + 1;
             // The guests of the daemon before still use these addresses and keys.
@@ -68,8 +69,7 @@ impl Agent {
             }
             match self.send(Vec::new(), Vec::new(), Some(self.facts.clone()), None).await {
                 Ok(_) => {
-                    self.view.session = self.session;
-                    self.view_out.send_replace(Arc::new(self.view.clone()));
+                    self.feed.set_session(self.session);
                     return Ok(stream);
                 }
                 Err(LinkError::Rejected(refusal)) if refusal.rule == "stale-session" => {
@@ -86,56 +86,21 @@ impl Agent {
         }
     }
 
-    /// Opens the stream of assignments and processes its first message, which holds everything.
-    pub(super) async fn open_stream(&mut self) -> Result<Box<dyn AssignmentStream>, AgentError> {
-        loop {
-            match self.try_open_stream().await {
-                Ok(stream) => return Ok(stream),
-                Err(LinkError::Rejected(refusal)) => {
-                    let (node, detail) = (self.deps.me.clone(), refusal.to_string());
-                    return Err(AgentError::Refused { node, detail });
-                }
-                Err(error) => tracing::debug!(%error, "no assignments yet"),
-            }
-            tokio::time::sleep(RECONNECT_AFTER).await;
-        }
-    }
-
-    pub(super) async fn try_open_stream(&mut self) -> Result<Box<dyn AssignmentStream>, LinkError> {
-        let guests = self.deps.hypervisor.guests().await;
-        match &guests {
-            // Heartbeats begin before the first reconciliation, which may wait for the hypervisor.
-            Ok(guests) => self.count_running(guests),
+    /// For the heartbeats and the next stream, while there are no passes.
+    pub(super) async fn list_guests(&mut self) {
+        match self.deps.hypervisor.guests().await {
+            Ok(guests) => self.note_guests(&guests),
             Err(hang @ HypervisorError::Deadline { .. }) => self.facts.problem = hang.to_string(),
             Err(_) => {}
         }
-        let uids = guests.iter().flatten().map(|guest| guest.uid).collect();
-        let mut stream = self.deps.link.assignments(&self.deps.me, uids).await?;
-        let first = stream.next().await?;
-        self.take(first)?;
-        Ok(stream)
     }
 
-    /// Applies assignments, unless they come from a coordinator of an earlier incarnation.
-    pub(super) fn take(&mut self, told: Assignments) -> Result<(), LinkError> {
-        if !self.deps.incarnation.admits(told.incarnation) {
-            let past = format!(
-                "the coordinator is in incarnation {} of the cluster, and a later one has begun",
-                told.incarnation
-            );
-            return Err(LinkError::Unavailable(past));
-        }
-        let pools = told.ceph.is_some() || told.pools.is_some();
-        self.view.take(told);
-        if pools {
-            // The pools need a new key at once. If this fails, the task for Ceph's programs repeats and reports it.
-            if let Some((access, places)) = self.view.ceph.as_ref().zip(self.deps.settings.ceph.as_ref()) {
-                drop(ceph::write_files(access, places));
-            }
-            self.deps.pools.follow(self.view.ceph.as_ref(), &self.view.pools);
+    /// Takes the view for the next pass.
+    pub(super) fn adopt(&mut self, view: Arc<NodeView>) {
+        if view.ceph != self.view.ceph || view.pools != self.view.pools {
             self.pools_at = Instant::now();
         }
-        self.view_out.send_replace(Arc::new(self.view.clone()));
+        self.view = view;
         let (view, seeds_dir) = (&self.view, &self.deps.settings.seeds_dir);
         self.memories.retain(|uid, memory| {
             let stays = view.vms.contains_key(uid) || memory.doing.is_some();
@@ -144,7 +109,6 @@ impl Agent {
             }
             stays
         });
-        Ok(())
     }
 
     /// Those that need no answer of the hypervisor.
@@ -203,7 +167,9 @@ impl Agent {
 
     /// Sends everything that has changed to the leader, in one report.
     pub(super) async fn report(&mut self) -> Result<(), LinkError> {
-        let facts = self.has_new_facts().then(|| self.facts.clone());
+        // They would replace the problem that the leader has recorded.
+        let lacks_assignments = self.payload.lock().lacks_assignments;
+        let facts = (!lacks_assignments && self.has_new_facts()).then(|| self.facts.clone());
         let untaken = self.volume_reports.values().filter(|said| said.taken.is_none());
         let volumes: Vec<_> = untaken.map(|said| said.report.clone()).collect();
         let nothing_new =

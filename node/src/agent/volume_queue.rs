@@ -3,7 +3,6 @@
 //! What must never happen here: work begins or goes on without a lease.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use pvc_model::command::VolumeReport;
@@ -107,7 +106,7 @@ impl Agent {
         if due.is_empty() || !self.deps.lease.covers(view.revision) {
             return;
         }
-        let (view, pools) = (Arc::new(view.clone()), self.deps.pools.now());
+        let (view, pools) = (view.clone(), self.deps.pools.now());
         for volume in due {
             let uid = volume.meta.uid;
             if self.volumes_busy.contains_key(&uid) {
@@ -208,6 +207,10 @@ impl Agent {
 
     pub(super) fn record_pools(&mut self, checks: BTreeMap<Name, pool_checks::PoolCheck>) {
         self.hangs.record_pools(&checks);
+        if self.view.level >= pvc_model::feature::HOST_HEALTH {
+            let read_only = checks.iter().filter(|(_, check)| check.is_read_only);
+            self.facts.storage.read_only = read_only.map(|(pool, _)| pool.clone()).collect();
+        }
         self.facts.storage.pools = checks.into_iter().map(|(pool, check)| (pool, check.state)).collect();
     }
 

@@ -77,6 +77,7 @@ impl CoordinatorLink for ClusterLink {
             progress: progress.collect(),
             store: heartbeat.store.as_ref().map(Into::into),
             heard: heartbeat.heard.iter().map(heard).collect(),
+            lacks_assignments: heartbeat.lacks_assignments,
             clock_ms: jiff::Timestamp::now().as_millisecond(),
         };
         let ack = self.pulse.heartbeat(request, deadline).await.map_err(|status| failure(&status))?;

@@ -262,6 +262,10 @@ impl StorageDriver for DirectoryStorage {
         .await
     }
 
+    async fn is_read_only(&self) -> bool {
+        self.ask(|pool| Ok(pool.refuses_writes())).await.unwrap_or(false)
+    }
+
     async fn directory_id(&self) -> Result<Option<DirectoryId>, StorageError> {
         self.ask(|pool| {
             let found = pool.directory.metadata().map_err(pool.failed("read the directory", 0))?;

@@ -37,6 +37,7 @@ pub struct PoolFaults {
     pub locked: bool,
     /// There is no free space, however small its volumes are.
     pub full: bool,
+    pub read_only: bool,
     /// Others have written this much.
     pub taken_bytes: u64,
     /// Each volume says that it holds this much.
@@ -178,6 +179,10 @@ impl StorageDriver for FakeStorage {
             }
             None => Ok(format!("fake-{}", pool.name)),
         }
+    }
+
+    async fn is_read_only(&self) -> bool {
+        self.pool.lock().faults.read_only
     }
 
     async fn is_locked(&self, _: Uid) -> Result<bool, StorageError> {

@@ -306,6 +306,11 @@ pub trait StorageDriver: Send + Sync + 'static {
     /// new, or the driver needs no identity. A pool without a marker gets one if the proof holds.
     async fn identify(&self, proof: &Proof) -> Result<String, StorageError>;
 
+    /// Whether it certainly refuses all writes. A full pool is not read-only.
+    async fn is_read_only(&self) -> bool {
+        false
+    }
+
     /// Whether nothing on this host shows that the pool has had a volume. It then refuses to be searched for firmware state. A pool
     /// that was not mounted since the daemon's start looks the same: see `Vm::former_tpm_places`.
     async fn is_new(&self) -> bool {

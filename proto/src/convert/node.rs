@@ -276,6 +276,7 @@ impl From<&StorageHealth> for v1::StorageHealth {
             pools: health.pools.iter().map(pool).collect(),
             filling: health.filling.iter().map(Name::to_string).collect(),
             degraded_arrays: health.degraded_arrays.iter().cloned().collect(),
+            read_only: health.read_only.iter().map(Name::to_string).collect(),
             lasting_locks: health.lasting_locks.iter().map(Name::to_string).collect(),
             stalled: health.stalled.iter().map(|(uid, why)| (uid.to_string(), why.clone())).collect(),
         }
@@ -304,6 +305,7 @@ fn storage(wire: &v1::StorageHealth) -> StorageHealth {
         pools: wire.pools.iter().filter_map(pool).collect(),
         filling: wire.filling.iter().filter_map(|pool| pool.parse().ok()).collect(),
         degraded_arrays: wire.degraded_arrays.iter().cloned().collect(),
+        read_only: wire.read_only.iter().filter_map(|pool| pool.parse().ok()).collect(),
         lasting_locks: wire.lasting_locks.iter().filter_map(|pool| pool.parse().ok()).collect(),
         stalled: wire
             .stalled

@@ -59,7 +59,7 @@ prop_compose! {
             storage: StorageHealth {
                 blocked: stalled.keys().copied().zip([Hang::WriteErrors].into_iter().chain(filling.iter().cloned().map(Hang::Pool)).chain([Hang::Emulator])).collect(),
                 harmless_errors: stalled.keys().copied().zip(1..).collect(),
-                lasting_locks: filling.clone(), pools, stalled, filling, degraded_arrays,
+                lasting_locks: filling.clone(), read_only: filling.clone(), pools, stalled, filling, degraded_arrays,
             },
             ceph,
             reserved_memory_mib,

@@ -148,6 +148,7 @@ fn node() {
         filling: [].into(),
         degraded_arrays: [].into(),
         lasting_locks: [].into(),
+        read_only: [].into(),
         blocked: [].into(),
         harmless_errors: [].into(),
         pools: [(name("fast"), state("1f2e", "")), (name("shared"), state("", "it is not mounted"))].into(),

@@ -69,8 +69,18 @@ fn link_error(error: AskError) -> LinkError {
 impl CoordinatorLink for SimLink {
     async fn heartbeat(&self, heartbeat: Heartbeat, deadline: Duration) -> Result<HeartbeatAck, LinkError> {
         let sent = Instant::now();
-        let Heartbeat { node, session, sequence, load, memory_used_mib, vms_running, progress, store, heard } =
-            heartbeat;
+        let Heartbeat {
+            node,
+            session,
+            sequence,
+            load,
+            memory_used_mib,
+            vms_running,
+            progress,
+            store,
+            heard,
+            lacks_assignments,
+        } = heartbeat;
         let progress = progress
             .into_iter()
             .map(|p| Progress { task: p.task, percent: u32::from(p.percent), text: p.text })
@@ -82,6 +92,7 @@ impl CoordinatorLink for SimLink {
             progress,
             store,
             heard,
+            lacks_assignments,
         };
         let net = self.net().clone();
         let asked = self.asking.beside(deadline, ANSWER_SOON, move |there, at| {

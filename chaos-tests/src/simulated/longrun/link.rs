@@ -115,8 +115,18 @@ impl AgeLink {
 impl CoordinatorLink for AgeLink {
     async fn heartbeat(&self, heartbeat: Heartbeat, deadline: Duration) -> Result<HeartbeatAck, LinkError> {
         let sent = Instant::now();
-        let Heartbeat { node, session, sequence, load, memory_used_mib, vms_running, progress, store, heard } =
-            heartbeat;
+        let Heartbeat {
+            node,
+            session,
+            sequence,
+            load,
+            memory_used_mib,
+            vms_running,
+            progress,
+            store,
+            heard,
+            lacks_assignments,
+        } = heartbeat;
         let told = |p: pvc_node::agent::link::WorkProgress| Progress {
             task: p.task,
             percent: u32::from(p.percent),
@@ -129,6 +139,7 @@ impl CoordinatorLink for AgeLink {
             progress: progress.into_iter().map(told).collect(),
             store,
             heard,
+            lacks_assignments,
         };
         let denied_too = self.context.sabotage == Some(Sabotage::LeaseWhileFenced);
         let hear =

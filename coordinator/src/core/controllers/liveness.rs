@@ -48,7 +48,7 @@ impl<S: LeaderContext> Liveness<S> {
         }
     }
 
-    /// All changes of reachability, and the faults to raise and to clear now.
+    /// All changes of the nodes, and the faults to raise and to clear now.
     fn commands(&self, world: &World) -> Vec<Command> {
         self.coordinator.heartbeats().retain(|name| world.nodes.contains_key(name));
         let mut commands = Vec::new();
@@ -59,6 +59,12 @@ impl<S: LeaderContext> Liveness<S> {
                 commands.push(Command::SetReachability { node: node.meta.name.clone(), reachability });
             }
             let said = change.unwrap_or(node.status.reachability);
+            if said == Reachability::Reachable
+                && node.status.facts.problem.is_empty()
+                && self.coordinator.heartbeats().lacks_assignments(&node.meta.name)
+            {
+                commands.push(Command::RecordLackOfAssignments { node: node.meta.name.clone() });
+            }
             // The usual case: there is no fault to raise or to clear.
             if said != Reachability::Unreachable && !is_any_raised {
                 continue;

@@ -75,7 +75,8 @@ impl Primary {
     fn candidates(&self, world: &World, without: Option<&Name>) -> Vec<Candidate> {
         let heartbeats = self.coordinator.heartbeats();
         let leader = self.coordinator.leader();
-        let named = world.nodes.keys().filter(|name| Some(*name) != without);
+        let named =
+            world.nodes.keys().filter(|name| Some(*name) != without && !heartbeats.lacks_assignments(name));
         let candidate = |name: &Name| {
             let (node, leads) = (name.clone(), leader.as_ref() == Some(name));
             Some(Candidate {
@@ -97,7 +98,9 @@ impl Primary {
     /// over in an orderly way.
     fn relieve(&mut self, world: &World, role: &Role) -> Option<Command> {
         let holder = world.nodes.get(&role.node)?;
-        let goes = holder.spec.maintenance || holder.status.leaving.is_some();
+        let goes = holder.spec.maintenance
+            || holder.status.leaving.is_some()
+            || self.coordinator.heartbeats().lacks_assignments(&role.node);
         let asked =
             self.relieved.is_some_and(|(epoch, at)| epoch == role.epoch && at.elapsed() < RELIEVE_AGAIN);
         let candidates = self.candidates(world, Some(&role.node));

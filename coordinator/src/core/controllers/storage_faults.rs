@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use pvc_model::change::Collection;
 use pvc_model::hang::{self, NoRemedy, Remedy};
-use pvc_model::storage::{FILLING_PERCENT, Pools};
+use pvc_model::storage::{FILLING_PERCENT, Pools, READ_ONLY};
 use pvc_model::written::{listed, show_seconds};
 use pvc_model::{Command, Name, Vm, World};
 use tokio::time::Instant;
@@ -74,7 +74,9 @@ fn troubles(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> Vec<Finding> {
         let health = &node.status.facts.storage;
         let lack = |pool: &Name| {
             let unmarked = unmarked.contains(&(name.clone(), pool.clone()));
-            let why = pools.lack(node, pool).or_else(|| unmarked.then(|| UNMARKED.to_owned()))?;
+            let why = pools.lack(node, pool).or_else(|| unmarked.then(|| UNMARKED.to_owned()));
+            let is_read_only = || health.read_only.contains(pool) && is_written(world, pool);
+            let why = why.or_else(|| is_read_only().then(|| READ_ONLY.to_owned()))?;
             Some((format!("pool/{pool}"), format!("storage pool {pool} can't be used: {why}")))
         };
         let (lacking, reasons): (Vec<String>, Vec<String>) = health.pools.keys().filter_map(lack).unzip();
@@ -117,6 +119,12 @@ fn troubles(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> Vec<Finding> {
     found
 }
 
+/// A pool with CDs alone may be read-only.
+fn is_written(world: &World, pool: &Name) -> bool {
+    let mut disks = world.vms.values().flat_map(|vm| &vm.spec.disks);
+    disks.any(|disk| disk.is_written() && world.pool_of(disk) == *pool)
+}
+
 fn lasting_locks(world: &World) -> Vec<Finding> {
     let mut pools: BTreeMap<&Name, Vec<String>> = BTreeMap::new();
     for (name, node) in world.nodes.iter().filter(|_| world.nodes.len() > 1) {
@@ -143,7 +151,8 @@ fn blocked(world: &World, node: &Name, vm: &Vm, remedy: Result<Remedy, NoRemedy>
     let help = match remedy {
         Ok(Remedy::Restart) => format!("after {timeout}, the VM is restarted where it can run"),
         Ok(Remedy::Fence) => format!(
-            "after {timeout}, the other VMs leave {node}, it is fenced, and the VM restarts elsewhere"
+            "after {timeout}, the other VMs leave {node}, it is fenced, and the VM restarts elsewhere{}",
+            if_unfit(world, node)
         ),
         Err(why) => {
             format!("the VM waits until the cause is gone, because {why}; see `pvc why vm {}`", vm.meta.name)
@@ -152,6 +161,16 @@ fn blocked(world: &World, node: &Name, vm: &Vm, remedy: Result<Remedy, NoRemedy>
     Some(
         Finding::new(fault_name(VM, &vm.meta.name), vm.subject(), message, with_way_out(help, vm))
             .affecting([outlook]),
+    )
+}
+
+/// A hung libvirtd migrates no VM, and healthy ones are not given up without a person.
+fn if_unfit(world: &World, node: &Name) -> String {
+    if world.nodes.get(node).is_none_or(|node| node.status.facts.problem.is_empty()) {
+        return String::new();
+    }
+    format!(
+        ". But {node} is unfit, so they may never leave; `pvc node fence {node} --force` restarts them too"
     )
 }
 
@@ -258,6 +277,7 @@ mod tests {
                 filling: [name("fast")].into(),
                 degraded_arrays: ["md127".to_owned()].into(),
                 lasting_locks: [name("shared")].into(),
+                read_only: [name("cds")].into(),
             },
         );
         let raised = commands(&world, &BTreeSet::new());

@@ -20,7 +20,7 @@ use crate::{claim, feature, storage};
 pub(super) fn running_user<'w>(world: &'w World, volume: &Volume) -> Option<&'w Arc<Vm>> {
     let vm = world.running_user(volume).filter(|_| world.level() >= feature::LIVE_DISKS)?;
     let disk = vm.spec.disks.iter().find(|disk| disk.volume == volume.meta.name)?;
-    (!disk.cdrom && !disk.read_only && world.is_confirmed(vm)).then_some(vm)
+    (disk.is_written() && world.is_confirmed(vm)).then_some(vm)
 }
 
 pub(super) fn check(world: &World, vm: &Vm, volume: &Volume, pool: &Name) -> Result<(), Rejection> {

@@ -46,7 +46,7 @@ pub(in crate::command) fn check_xml_cache(
     let mut added = new.volumes_cached_by_xml();
     added.retain(|volume| !had.contains(volume));
     let is_added = |disk: &&Disk| added.iter().any(|volume| volume == disk.volume.as_str());
-    for disk in new.disks.iter().filter(is_added).filter(|disk| !disk.read_only && !disk.cdrom) {
+    for disk in new.disks.iter().filter(is_added).filter(|disk| disk.is_written()) {
         refuse_shared_directory(world, disk, &world.pool_of(disk), "its cache mode in the XML")
             .map_err(|refusal| refusal.help("give its <driver> cache='none'"))?;
     }

@@ -132,6 +132,26 @@ fn no_fence_for_a_blocked_vm_ends_a_guest_that_the_cluster_does_not_know() {
 }
 
 #[test]
+fn a_vm_is_not_ended_for_a_pool_that_is_read_only_everywhere() {
+    let mut cluster = cluster("shared");
+    let report = |cluster: &mut Cluster, node: &str, pools: &[&str]| {
+        let mut facts = cluster.world.nodes[&name(node)].status.facts.clone();
+        facts.storage.read_only = pools.iter().copied().map(name).collect();
+        cluster.tells_facts(node, facts);
+    };
+    report_hang(&mut cluster, Some(Hang::WriteErrors));
+    for node in NODES {
+        report(&mut cluster, node, &["shared"]);
+    }
+    assert_eq!(remedy(&cluster), Err(NoRemedy::NoPlace));
+    let mut reader = cluster.vm("a");
+    reader.spec.disks[0].read_only = true;
+    assert_eq!(crate::storage::Pools::of(&cluster.world).lack_of(&reader, &name("hv1")), None);
+    report(&mut cluster, "hv1", &[]);
+    assert_eq!(remedy(&cluster), Ok(Remedy::Restart));
+}
+
+#[test]
 fn a_vm_whose_writes_fail_is_restarted_once_and_only_where_its_pool_works() {
     let fail = |cluster: &mut Cluster| {
         report_hang(cluster, Some(Hang::WriteErrors));

@@ -13,7 +13,7 @@ use std::time::Duration;
 use pvc_model::command::MigrationReport;
 use pvc_model::disk_move::DiskMovePhase;
 use pvc_model::network::Attachment;
-use pvc_model::vm::{MigrationPhase, Observed, ObservedPhase, Placement};
+use pvc_model::vm::{DISK_ERROR, MigrationPhase, Observed, ObservedPhase, Placement};
 use pvc_model::{Name, Timestamp, Vm, feature};
 use tokio::time::Instant;
 
@@ -242,7 +242,7 @@ fn keep(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mut 
     let standing = stands_still(vm, guest, input, memory);
     let idle = verdict.action == Action::Nothing;
     if let Some(standing) = standing.filter(|standing| idle && input.now >= standing.again_at) {
-        verdict.action = Action::GoOn { after_disk_error: guest.state == GuestState::DiskError };
+        verdict.action = Action::GoOn { after_disk_error: standing.why == DISK_ERROR };
         memory.standing = Some(Standing { intent: vm.intent, again_at: input.now + GO_ON_AGAIN, ..standing });
     }
     if standing.is_some() {
@@ -292,18 +292,16 @@ fn stands_still(
         GuestState::Paused | GuestState::PausedByMigration if input.is_in_snapshot => {
             "its CPUs are paused while a snapshot is taken; `pvc task list` shows its progress"
         }
+        // A migration brings the pause along, but not its cause.
+        GuestState::Paused if vm.current_observation().is_some_and(Observed::awaits_disk) => DISK_ERROR,
         GuestState::Paused | GuestState::PausedByMigration => {
             "its CPUs are paused; `pvc vm start` resumes it"
         }
         GuestState::Asleep => "it has suspended itself; `pvc vm start` wakes it",
-        GuestState::DiskError => {
-            "it is paused, because one of its disks can't be read or written: the storage pool is full or \
-             fails, or after an instant restore its backup is unreachable or damaged; it resumes automatically \
-             when the disk works again"
-        }
+        GuestState::DiskError => DISK_ERROR,
     };
     let never = input.now + Duration::from_secs(24 * 3600);
-    let again_at = if guest.state == GuestState::DiskError { input.now } else { never };
+    let again_at = if why == DISK_ERROR { input.now } else { never };
     let first = Standing { why, since: input.now, intent: vm.intent, again_at };
     let known = memory.standing.filter(|standing| standing.why == why).unwrap_or(first);
     // An older leader asks only with a new intent.

@@ -38,6 +38,8 @@ struct State {
     queues: bool,
     /// The number of heartbeats that have reported no running guest.
     empty_heartbeats: u32,
+    /// What the last heartbeat has said.
+    lacks_assignments: bool,
 }
 
 impl Leader {
@@ -52,6 +54,10 @@ impl Leader {
 
     pub fn empty_heartbeats(&self) -> u32 {
         self.state.lock().empty_heartbeats
+    }
+
+    pub fn hears_of_missing_assignments(&self) -> bool {
+        self.state.lock().lacks_assignments
     }
 
     pub fn submit(&self, command: Command) -> Result<Revision, Rejection> {
@@ -176,6 +182,7 @@ impl CoordinatorLink for Link {
     async fn heartbeat(&self, heartbeat: Heartbeat, _deadline: Duration) -> Result<HeartbeatAck, LinkError> {
         self.travel().await?;
         self.leader.state.lock().empty_heartbeats += u32::from(heartbeat.vms_running == 0);
+        self.leader.state.lock().lacks_assignments = heartbeat.lacks_assignments;
         let world = self.leader.world();
         let (revision, incarnation) = (world.revision, world.incarnation());
         let ack = HeartbeatAck {

@@ -4,6 +4,7 @@ mod adopting;
 mod deciding;
 mod firmware;
 mod guests;
+mod half_dead;
 pub mod leader;
 mod leaving;
 mod moving;

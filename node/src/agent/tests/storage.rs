@@ -31,7 +31,7 @@ fn with_disk() -> VmSpec {
     VmSpec { disks: vec![disk], ..spec() }
 }
 
-async fn lab(nodes: &[&str]) -> Lab {
+pub(super) async fn lab(nodes: &[&str]) -> Lab {
     let lab = Lab::of(nodes).await;
     lab.ok(CreateVm { name: name("a"), spec: with_disk() });
     lab.pass(3.0).await;
@@ -53,6 +53,10 @@ async fn what_its_disks_lack_is_waited_for_and_no_failed_try() {
         (fault(Some("it is not mounted"), false, false), "pool shared can't be used: it is not mounted"),
         (fault(None, true, false), "the node does not find volume a-root in pool shared"),
         (fault(None, false, true), "volume a-root is locked by another host"),
+        (
+            PoolFaults { read_only: true, ..PoolFaults::default() },
+            "storage pool shared can't be used: its file system is read-only",
+        ),
     ];
     for (fault, reason) in faults {
         let lab = lab(&["hv1"]).await;
@@ -121,6 +125,25 @@ async fn a_guest_stopped_by_a_full_pool_goes_on_when_there_is_room() {
     lab.pool.faults(|f| f.full = false);
     lab.pass(10.0).await;
     assert_eq!((lab.reason("a").as_str(), state(&lab), lab.boots("a")), ("", GuestState::Running, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guest_stopped_by_a_full_pool_also_goes_on_after_a_migration() {
+    let lab = lab(&["hv1", "hv2"]).await;
+    lab.ok(RaiseLevel { leader: OURS });
+    lab.ok(StartVm { name: name("a"), node: Some(name("hv1")) });
+    lab.pass(3.0).await;
+    lab.pool.faults(|faults| faults.full = true);
+    lab.hosts.stand(lab.vm("a").uid(), GuestState::DiskError);
+    lab.pass(3.0).await;
+    lab.ok(MigrateVm { name: name("a"), node: Some(name("hv2")), method: None });
+    lab.pass(LONG).await;
+    let state = || lab.hosts.guests_on(&name("hv2"))[0].state;
+    assert_eq!(state(), GuestState::Paused);
+    assert!(lab.reason("a").contains("resumes automatically"), "{}", lab.reason("a"));
+    lab.pool.faults(|faults| faults.full = false);
+    lab.pass(10.0).await;
+    assert_eq!((lab.reason("a").as_str(), state(), lab.boots("a")), ("", GuestState::Running, 1));
 }
 
 /// QEMU counts the request that paused the guest as failed, if the disk is SCSI.

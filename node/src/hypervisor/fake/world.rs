@@ -491,7 +491,8 @@ impl State {
         let mut state = GuestState::Running;
         if let Some(source) = self.hosts.get_mut(&from) {
             if let Some(guest) = source.guests.remove(&uid) {
-                state = guest.state;
+                // libvirt does not send the cause of a pause.
+                state = if guest.state == GuestState::DiskError { GuestState::Paused } else { guest.state };
             }
             source.faults.frozen_guests.remove(&uid);
             source.faults.failing_writes.remove(&uid);

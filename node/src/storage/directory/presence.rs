@@ -1,6 +1,7 @@
 //! Checks that the pool is there before each use, and limits how long a short request may take.
 
-use std::io::Write;
+use std::fs::File;
+use std::io::{ErrorKind, Write};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -60,6 +61,17 @@ impl DirectoryStorage {
         self.look(proof)?.ok_or_else(|| self.unmarked())
     }
 
+    /// Writes nothing if it can. The flags of a mount show neither a failed ext4 nor the state of an NFS server.
+    pub(super) fn refuses_writes(&self) -> bool {
+        let marker = marker::path(&self.directory, &self.pool);
+        let opened = File::options().write(true).open(marker).or_else(|error| match error.kind() {
+            // NFS 3 says no more than this.
+            ErrorKind::PermissionDenied => tempfile::tempfile_in(&*self.directory),
+            _ => Err(error),
+        });
+        opened.is_err_and(|error| error.kind() == ErrorKind::ReadOnlyFilesystem)
+    }
+
     pub(super) fn unmarked(&self) -> StorageError {
         let marker = marker::path(&self.directory, &self.pool);
         let detail = format!(
@@ -73,7 +85,7 @@ impl DirectoryStorage {
     /// The pool's identity. None: there is no marker, and nothing shows whether this is the pool.
     pub(super) fn look(&self, proof: &Proof) -> Result<Option<String>, StorageError> {
         // Opening it makes NFS ask the server. Its cache may deny a file that another host has just created.
-        match std::fs::File::open(&*self.directory).and_then(|directory| directory.metadata()) {
+        match File::open(&*self.directory).and_then(|directory| directory.metadata()) {
             Ok(found) if found.is_dir() => {}
             Ok(_) => return Err(self.unusable(format!("{} is not a directory", self.directory.display()))),
             Err(error) => return Err(self.unusable(format!("{}: {error}", self.directory.display()))),
