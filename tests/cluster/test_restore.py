@@ -282,6 +282,41 @@ def test_a_cluster_gets_all_of_its_state_back_or_names_it(hosts, logs):
         assert "volume/loose: another volume has its name" in failure(restore).stderr
 
 
+def test_a_cluster_comes_back_with_a_reused_name_and_a_forwarder_in_a_vm(hosts, logs):
+    vault = add_repository("vault")
+    pvc(LAN)
+    create_vm("dns", options="--nic network=1001,address=10.47.1.53")
+    pvc("network fabric set --forwarder 10.47.1.53")
+    create_vm("web")
+    import_volume("data", "older")
+    pvc("vm disk add dns data")
+    pvc("backup create dns")
+    pvc("backup create --cluster")
+    volume("rename data dns-data")
+    import_volume("data", "newer")
+    pvc("vm disk add web data")
+    pvc("backup create web")
+
+    with another_cluster(hosts, "b", logs) as new, at(new):
+        assert "a newer volume has its name" in pvc(f"cluster restore --from {vault} --key-file {KEY}")["message"]
+        for vm, disk, file in [("dns", "data-restored", "older"), ("web", "data", "newer")]:
+            assert [one["volume"] for one in pvc(f"vm info {vm}")["spec"]["disks"]] == [vm, disk]
+            new.holds(disk, file)
+        assert "10.47.1.53" in pvc("network fabric info", text=True)
+
+
+def test_a_vm_is_restored_without_an_address_of_its_former_subnet(hosts):
+    add_repository("vault")
+    pvc(LAN)
+    create_vm("web", options="--nic network=1001,address=10.47.1.53")
+    pvc("backup create web")
+    pvc("vm remove web --attached-volumes")
+    pvc("network modify 1001 -i 10.48.1.0/24 -g 10.48.1.1")
+    assert "10.47.1.53" in pvc("backup restore web")["message"]
+    assert not pvc("vm info web")["spec"]["nics"][0].get("addresses")
+    hosts.holds("web", "web")
+
+
 @pytest.mark.parametrize("pool", ["vms", "own"])
 def test_a_restored_volume_keeps_its_uid(start_cluster, pool):
     hosts = start_cluster("--ceph" if pool == "vms" else "--hosts 2")

@@ -111,6 +111,7 @@ pub use vm::export::{RENEWAL_SECONDS, disk_file, exported_vm};
 pub use vm::identity::prepare_copy;
 pub use vm::image_build::BUILD_END;
 pub use vm::import::{AHEAD_HOURS_MAX, ImportPlan, ImportRun, imported_vm};
+pub use vm::nic::nic_address_problem;
 
 use crate::change::Changes;
 use crate::claim::{self, Mode, VmPart};

@@ -12,10 +12,12 @@ use crate::backup::{BackupPlan, PlanCopy, PlanSpec, Repository};
 use crate::change::Object;
 use crate::cluster::ClusterSpec;
 use crate::name::{Name, Uid};
+use crate::network::dependency::network_with;
 use crate::network::fabric::Fabric;
 use crate::network::{Network, Vni};
 use crate::node::Node;
-use crate::rule::AffinityRule;
+use crate::rule::{AffinityRule, RuleKind, Strength};
+use crate::vm::Power;
 use crate::volume::Volume;
 use crate::world::World;
 use crate::written::listed;
@@ -80,7 +82,8 @@ impl SavedSettings<'_> {
         let mut all = Vec::new();
         if self.networks.is_none() {
             all.extend(self.floating_address(world));
-            all.extend(self.fabric(world));
+            all.extend(self.routing(world));
+            all.extend(self.name_servers(world).filter(|_| !self.has_name_server_in_vm()));
         }
         all.extend(self.client_networks(world));
         all.extend(self.rules(world, |rule| rule.spec.tag.is_some()));
@@ -98,6 +101,7 @@ impl SavedSettings<'_> {
             ));
             return all;
         }
+        all.extend(self.name_servers(world).filter(|_| self.has_name_server_in_vm()));
         let old = self.old;
         all.extend(old.profiles.iter().filter_map(|(name, profile)| {
             let same = world.profiles.get(name).map(|here| here.spec == profile.spec);
@@ -157,8 +161,14 @@ impl SavedSettings<'_> {
 
     fn rules(&self, world: &World, is_meant: fn(&AffinityRule) -> bool) -> Vec<Setting> {
         let setting = |saved: &AffinityRule| {
-            let members = self.old.vms.values().filter(|vm| saved.spec.applies_to(vm));
-            let members: BTreeSet<Name> = members.filter_map(|vm| self.vms.get(&vm.uid())).cloned().collect();
+            let vms = || {
+                self.old
+                    .vms
+                    .values()
+                    .filter(|vm| saved.spec.applies_to(vm) && self.vms.contains_key(&vm.uid()))
+            };
+            let running = vms().filter(|vm| vm.desired == Power::On).count();
+            let members: BTreeSet<Name> = vms().map(|vm| self.vms[&vm.uid()].clone()).collect();
             let subject = format!("affinity/{}", saved.meta.name);
             if members.is_empty() && self.networks.is_some() {
                 return None;
@@ -174,6 +184,19 @@ impl SavedSettings<'_> {
                 rule.spec.nodes.iter().filter(|node| !world.nodes.contains_key(*node)).peekable();
             if absent.peek().is_some() {
                 return Some(left(subject, format!("this cluster has no node {}", listed(absent))));
+            }
+            // It would keep a VM off. A rule that names its VMs is restored after their starts.
+            let is_strict = (rule.spec.kind, rule.spec.strength) == (RuleKind::Apart, Strength::Must);
+            let nodes = world.nodes.values().filter(|node| node.spec.schedulable).count();
+            if is_strict
+                && rule.spec.tag.is_some()
+                && running > nodes
+                && !world.rules.contains_key(&rule.meta.name)
+            {
+                return Some(left(
+                    subject,
+                    format!("it needs {running} nodes, and this cluster has {nodes}"),
+                ));
             }
             let same = world.rules.get(&rule.meta.name).map(|here| here.spec == rule.spec);
             added(Object::Rule(rule), same)
@@ -264,26 +287,55 @@ impl SavedSettings<'_> {
         }
     }
 
-    fn fabric(&self, world: &World) -> Vec<Setting> {
+    /// A network may have the address of a name server only if one of its VMs is known to have it.
+    fn has_name_server_in_vm(&self) -> bool {
+        let saved = self.old.settings().fabric;
+        let mut servers = saved.forwarders.iter().chain(&saved.zone_secondaries);
+        servers.any(|server| network_with(self.old, *server).is_some())
+    }
+
+    fn name_servers(&self, world: &World) -> Option<Setting> {
+        const SUBJECT: &str = "setting/name-servers";
+        let servers = |world: &World| Fabric {
+            asn: Fabric::default().asn,
+            peers: Vec::new(),
+            ..world.settings().fabric
+        };
+        let saved = servers(self.old);
+        let here = servers(world);
+        if saved == here || saved == Fabric::default() {
+            return None;
+        }
+        if here != Fabric::default() {
+            return Some(left(SUBJECT, "this cluster has its own"));
+        }
+        let update = NetworkCommand::UpdateFabric {
+            asn: None,
+            zone_secondaries: Some(saved.zone_secondaries),
+            forwarders: Some(saved.forwarders),
+            host_resolvers: Some(saved.host_resolvers),
+            expected_revision: 0,
+        };
+        Some(restored(SUBJECT, update))
+    }
+
+    fn routing(&self, world: &World) -> Vec<Setting> {
         const SUBJECT: &str = "setting/fabric";
-        let without_peers = |fabric: &Fabric| Fabric { peers: Vec::new(), ..fabric.clone() };
         let saved = self.old.settings().fabric;
         let here = world.settings().fabric;
+        let default_asn = Fabric::default().asn;
         let mut all = Vec::new();
-        if ![Fabric::default(), without_peers(&here)].contains(&without_peers(&saved)) {
+        if ![default_asn, here.asn].contains(&saved.asn) {
             let update = NetworkCommand::UpdateFabric {
                 asn: Some(saved.asn),
-                zone_secondaries: Some(saved.zone_secondaries.clone()),
-                forwarders: Some(saved.forwarders.clone()),
-                host_resolvers: Some(saved.host_resolvers),
+                zone_secondaries: None,
+                forwarders: None,
+                host_resolvers: None,
                 expected_revision: 0,
             };
-            all.push(match here == Fabric::default() {
+            all.push(match here.asn == default_asn && here.peers.is_empty() {
                 true => restored(SUBJECT, update),
-                false => left(
-                    SUBJECT,
-                    format!("this cluster has its own AS and DNS servers; it was AS {}", saved.asn),
-                ),
+                false => left(SUBJECT, format!("this cluster has its own AS; it was AS {}", saved.asn)),
             });
         }
         let has_own_peers = here.peers.iter().any(|peer| !saved.peers.contains(peer));

@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pvc_model::backup::Boot;
 use pvc_model::boot::{BootDevice, BootKind};
-use pvc_model::command::{RestoreStep, RestoredDisk, RestoredVm, is_same_network, stand_in};
+use pvc_model::command::{
+    RestoreStep, RestoredDisk, RestoredVm, is_same_network, nic_address_problem, stand_in,
+};
 use pvc_model::network::{Attachment, Network, Vni};
 use pvc_model::vm::{Disk, DiskCache, Nic, VmSpec};
 use pvc_model::written::listed;
@@ -319,6 +321,7 @@ impl Fitting<'_> {
                 }
                 _ => {}
             }
+            drop_unusable_addresses(self.world, &mut nic, notes);
             spec.nics.push(nic);
         }
         Ok(())
@@ -493,6 +496,17 @@ pub(super) async fn check_replaced(
         }
     }
     Ok(notes)
+}
+
+/// The network may have got another subnet since the backup.
+fn drop_unusable_addresses(world: &World, nic: &mut Nic, notes: &mut Vec<String>) {
+    nic.addresses.retain(|address| {
+        let problem = nic_address_problem(world, &nic.attachment, *address);
+        notes.extend(
+            problem.iter().map(|problem| format!("its address {address} {problem}, so it is left out")),
+        );
+        problem.is_none()
+    });
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use crate::pool::{PoolKind, PoolSpec};
 use crate::rule::{RuleKind, RuleSpec, Strength};
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, bridged_network, disk, name, spec};
-use crate::vm::{Disk, DiskCache, Nic, ObservedPhase, VmSpec};
+use crate::vm::{Disk, DiskCache, Nic, ObservedPhase, Power, Vm, VmSpec};
 use crate::volume::{VolumePhase, VolumeSpec};
 use crate::{Command, Name, Object, Uid};
 
@@ -533,6 +533,31 @@ fn the_settings_of_a_cluster_in_use_stay_and_the_others_are_named() {
     assert_eq!(new.world.settings(), before);
     assert_eq!(restore_settings(&mut new, &old, None), ["network/10!", "setting/fence-delay", "node/hv1"]);
     assert_eq!(new.world.settings().fence_delay_seconds, 60);
+}
+
+#[test]
+fn a_rule_that_needs_more_nodes_than_the_cluster_has_is_named() {
+    let mut old = with_repository();
+    let tag = name("db");
+    let mut vms = BTreeMap::new();
+    for vm in ["db1", "db2"] {
+        old.ok(CreateVm { name: name(vm), spec: VmSpec { tags: [tag.clone()].into(), ..spec() } });
+        old.put(Object::Vm(Vm { desired: Power::On, ..old.vm(vm) }));
+        vms.insert(old.vm(vm).uid(), name(vm));
+    }
+    let spec = RuleSpec {
+        kind: RuleKind::Apart,
+        strength: Strength::Must,
+        vms: [].into(),
+        tag: Some(tag),
+        nodes: [].into(),
+    };
+    old.ok(CreateRule { name: name("apart"), spec });
+    let repository = &old.world.repositories[&name("vault")];
+    let saved = SavedSettings { old: &old.world, repository, vms: &vms, networks: None };
+    let fate = |nodes: &[&str]| saved.before_vms(&Cluster::newest(nodes).world).remove(0).fate;
+    assert!(matches!(fate(&["hv1"]), Fate::Left(why) if why == "it needs 2 nodes, and this cluster has 1"));
+    assert!(matches!(fate(&["hv1", "hv2"]), Fate::Restored(_)));
 }
 
 #[test]

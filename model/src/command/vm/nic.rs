@@ -186,10 +186,10 @@ pub(in crate::command) fn check(world: &World, vm: &Vm) -> Result<(), Rejection>
     Ok(())
 }
 
-/// Checks that a guest in the network can have this additional address.
-fn check_address(world: &World, vm: &Vm, attachment: &Attachment, address: IpAddr) -> Result<(), Rejection> {
+/// Why a guest in the network can't have this additional address. It continues "the address".
+pub fn nic_address_problem(world: &World, attachment: &Attachment, address: IpAddr) -> Option<String> {
     let network = attachment.network().and_then(|vni| world.networks.get(&vni.name()));
-    let problem = match network.and_then(|network| Some((network, network.managed()?))) {
+    match network.and_then(|network| Some((network, network.managed()?))) {
         _ if !is_host(address) => Some("is not the address of a host".to_owned()),
         None => None,
         Some(_) if address == IpAddr::V6(ROUTER_LINK_LOCAL) => Some("is the gateway's".to_owned()),
@@ -203,8 +203,11 @@ fn check_address(world: &World, vm: &Vm, attachment: &Attachment, address: IpAdd
             };
             problem.map(|problem| format!("in {} {problem}", network.called()))
         }
-    };
-    match problem {
+    }
+}
+
+fn check_address(world: &World, vm: &Vm, attachment: &Attachment, address: IpAddr) -> Result<(), Rejection> {
+    match nic_address_problem(world, attachment, address) {
         Some(problem) => {
             let detail = format!("the extra address {address} of its NIC {problem}");
             Err(Rejection::invalid("nic-address", vm.subject(), detail)

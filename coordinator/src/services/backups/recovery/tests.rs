@@ -187,6 +187,34 @@ async fn a_vms_disk_gets_no_data_of_the_one_that_had_its_name() {
 }
 
 #[tokio::test]
+async fn a_disk_whose_name_another_vm_has_got_since_the_state_is_restored_beside_that() {
+    let created = |mut backup: Backup, seconds: u64| {
+        backup.disks[0].create_time = Some(pvc_proto::convert::wire_time(Timestamp(seconds * 1000)));
+        backup
+    };
+    let vault = |newer_disk: u64| {
+        let objects = [web(&["data"]), Object::Vm(vm(meta("db", 2, 1), &[])), volume(meta("data", 3, 1))];
+        let backups = [
+            created(backup("vm/web", 1, 10, &["data"]), 1),
+            created(backup("vm/db", 2, 110, &["data"]), newer_disk),
+        ];
+        Vault::with(objects, backups)
+    };
+    assert_eq!(vault(105).sources().await, "vm/db@110 vm/web@10 volume/data-restored@10");
+    let contents = vault(105).contents().await;
+    assert_eq!(contents.volumes[0].disk, Some(name("data")));
+    assert_eq!(contents.vms[1].without, [name("data")].into());
+    assert_eq!(contents.vms[1].attach[&uid(3)].serial, "data");
+
+    // The disk itself has gone to the other VM.
+    assert_eq!(vault(1).sources().await, "vm/db@110 vm/web@10");
+    assert_eq!(
+        vault(1).contents().await.vms[1].item.notes,
+        ["another VM has its disk data in a newer backup"]
+    );
+}
+
+#[tokio::test]
 async fn a_vm_that_was_tagged_after_the_state_is_chosen_and_a_tag_of_none_is_refused() {
     let mut vault = Vault::with([web(&[])], [backup("vm/web", 1, 110, &[])]);
     let mut tagged = vm(meta("web", 1, 1), &[]);

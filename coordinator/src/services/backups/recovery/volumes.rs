@@ -22,6 +22,8 @@ struct Claims {
     names: BTreeMap<Name, Uid>,
     /// The volumes of the state that they are.
     covered: BTreeSet<Uid>,
+    /// The volumes of the state whose names another VM's disks have got since.
+    displaced: BTreeSet<Uid>,
 }
 
 fn disk_names(backup: &Backup) -> impl Iterator<Item = Name> {
@@ -46,7 +48,11 @@ pub(super) async fn add(
         }
         let own = index.get(&volume.meta.uid).map_or(&[][..], Vec::as_slice);
         let namesakes = by_name.get(volume.meta.name.as_str()).map_or(&[][..], Vec::as_slice);
-        contents.volumes.push(item(planner, volume, own, namesakes).await?);
+        let mut found = item(planner, volume, own, namesakes).await?;
+        if claims.displaced.contains(&volume.meta.uid) && claims.names.contains_key(&found.item.name) {
+            rename(&mut found.item);
+        }
+        contents.volumes.push(found);
     }
     let unknown = index.iter().filter(|(uid, own)| {
         own[0].subject.starts_with("volume/") && old.volumes_with_uid(**uid).next().is_none()
@@ -61,9 +67,22 @@ pub(super) async fn add(
     }
     let Contents { vms, volumes, left } = contents;
     planner.keep_last_namesakes(volumes, |volume| &volume.item, left);
-    let by_name = volumes.iter().map(|volume| (&volume.item.name, &volume.item)).collect();
+    let mut by_name: BTreeMap<_, _> =
+        volumes.iter().map(|volume| (&volume.item.name, &volume.item)).collect();
+    for VolumeItem { item, .. } in volumes.iter().filter(|volume| claims.displaced.contains(&volume.item.uid))
+    {
+        by_name.extend(old.volumes_with_uid(item.uid).map(|saved| (&saved.meta.name, item)));
+    }
     vms.iter_mut().for_each(|vm| connect(planner, vm, &claims, &by_name));
     Ok(())
+}
+
+/// With a name that is too long for this, its restore fails.
+fn rename(item: &mut Item) {
+    if let Ok(name) = format!("{}-restored", item.name).parse() {
+        item.notes.push(format!("a newer volume has its name, {}", item.name));
+        item.name = name;
+    }
 }
 
 /// The volumes of VMs that are not restored, and the remains of tasks.
@@ -95,7 +114,15 @@ async fn claims(planner: &Planner<'_>, index: &Index<'_>, vms: &[VmItem]) -> Res
             disk_names(backup).filter(|name| !claims.names.contains_key(name)).collect();
         // It knows better than the state whose disks they are.
         if planner.is_after_state(backup) {
-            claims.covered.extend(names.iter().filter_map(|name| Some(old.volumes.get(name)?.meta.uid)));
+            for volume in names.iter().filter_map(|name| old.volumes.get(name)) {
+                let meta = &volume.meta;
+                let is_other = is_other_volume(backup, &meta.name, &planner.saved.backup.cluster_id, meta);
+                if is_other && is_needed_beside(old, volume, vm, vms) {
+                    claims.displaced.insert(meta.uid);
+                } else {
+                    claims.covered.insert(meta.uid);
+                }
+            }
             claims.names.extend(names.iter().map(|name| (name.clone(), vm)));
         }
         let Some(saved) = old.vm_by_uid(vm) else { continue };
@@ -122,6 +149,16 @@ async fn claims(planner: &Planner<'_>, index: &Index<'_>, vms: &[VmItem]) -> Res
         }
     }
     Ok(claims)
+}
+
+/// False: the disk that `vm` has under its name has replaced it. An XML names its disks, so they can't be renamed.
+fn is_needed_beside(old: &World, volume: &Volume, vm: Uid, restored: &[VmItem]) -> bool {
+    let user = old.volume_user(&volume.meta.name).and_then(|user| old.vms.get(user));
+    user.is_none_or(|user| {
+        user.uid() != vm
+            && user.spec.raw_xml.is_empty()
+            && restored.iter().any(|other| other.item.uid == user.uid())
+    })
 }
 
 /// A disk keeps its serial number when its volume is renamed.
@@ -204,6 +241,10 @@ fn connect(planner: &Planner<'_>, vm: &mut VmItem, claims: &Claims, volumes: &BT
         if is_shared || planner.is_after_state(backup) {
             continue;
         }
+        let mut disk = disk.clone();
+        if claims.displaced.contains(&volume.uid) {
+            disk.pin_serial();
+        }
         // Another device may have had its address at the time of the backup.
         vm.attach.insert(
             volume.uid,
@@ -213,7 +254,7 @@ fn connect(planner: &Planner<'_>, vm: &mut VmItem, claims: &Claims, volumes: &BT
                 image: None,
                 image_snapshot: None,
                 create_bytes: 0,
-                ..disk.clone()
+                ..disk
             },
         );
     }
@@ -229,6 +270,8 @@ fn connect(planner: &Planner<'_>, vm: &mut VmItem, claims: &Claims, volumes: &BT
         {
             if !spec.disks.iter().any(|disk| disk.volume == name) {
                 vm.item.notes.push(format!("{name} was not its disk in the state"));
+            } else if !volumes.contains_key(&name) {
+                vm.item.notes.push(format!("another VM has its disk {name} in a newer backup"));
             }
             vm.without.insert(name);
         }

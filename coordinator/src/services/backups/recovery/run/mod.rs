@@ -223,7 +223,7 @@ impl Run<'_> {
             let is_here = matches!(presence, Presence::Present(_));
             tally.vms += usize::from(is_here && item.is_vm);
             tally.volumes += usize::from(is_here && !item.is_vm);
-            tally.kept += usize::from(is_here && record.task.is_none());
+            tally.kept += usize::from(is_here && record.task.is_none() && record.failure.is_none());
             if let Some(task) = record.task.filter(|_| is_here) {
                 self.note(&subject, &task, tally);
             }
