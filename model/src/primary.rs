@@ -219,7 +219,7 @@ const FRESH: Duration = Duration::from_millis(1250);
 pub const STEADY: Duration = Duration::from_secs(10);
 
 /// Chooses a new primary if there is none, or if its lease has expired. Nodes with the fewest defects come first,
-/// then stable ones. Then come nodes that are not the Raft leader, so that the death of one host ends only one of
+/// then stable ones, then those that can run VMs. Then come nodes that are not the Raft leader, so that the death of one host ends only one of
 /// the two roles. The last criterion is the name.
 pub fn choose(world: &World, candidates: &[Candidate]) -> Option<Name> {
     let fit = |candidate: &&Candidate| {
@@ -227,7 +227,8 @@ pub fn choose(world: &World, candidates: &[Candidate]) -> Option<Name> {
         candidate.silent_for < FRESH && node.is_some_and(|node| obstacle(world, node).is_none())
     };
     let best = candidates.iter().filter(fit).min_by_key(|c| {
-        (defects(world, &world.nodes[&c.node]).len(), c.unbroken < STEADY, c.leads, c.node.clone())
+        let node = &world.nodes[&c.node];
+        (defects(world, node).len(), c.unbroken < STEADY, node.is_unfit(), c.leads, c.node.clone())
     });
     best.map(|candidate| candidate.node.clone())
 }

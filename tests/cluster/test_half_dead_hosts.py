@@ -302,15 +302,34 @@ def test_a_primary_whose_switch_port_loses_jumbo_frames_hands_over(start_cluster
     assert running_on("db") == host and "lastRestart" not in status("db")
 
 
-def test_a_vm_outlasts_a_pool_that_turns_read_only(start_cluster, guest, request):
-    command("mkfs.ext4", "-q", "-e", "remount-ro", "pool.ext4", "300M")
-    device = command("losetup", "--find", "--show", "pool.ext4").strip()
+def test_a_coordinator_with_a_read_only_system_disk_can_carry_the_floating_address(start_cluster):
+    hosts = start_cluster()
+    host = max(set(hosts.daemons()) - {pvc("status")["leader"], wait_for("the address", lambda: floating_host(hosts))})
+    hosts.local(f"exec {host} mount -o rbind,ro /var/lib/pvc /var/lib/pvc")
+    pvc(f"node primary {host}")
+    wait_for("its address", lambda: floating_host(hosts) == host, within=10)
+
+
+def test_a_primary_without_firewall_rules_has_no_gateways(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    hosts.local("exec hv1 mount --bind /bin/false /usr/sbin/nft")
+    pvc("network add 1 -d lan --domain lan.test --subnet 10.1.0.0/24 --gateway 10.1.0.1")
+    wait_for("its fault", lambda: fault("network-firewall.hv1"), within=60, every=1)
+    assert "10.1.0.1/" not in hosts.local("exec hv1 ip -o address")
+    hosts.local("exec hv1 umount /usr/sbin/nft")
+    wait_for("the gateway", lambda: "10.1.0.1/" in hosts.local("exec hv1 ip -o address"), within=30, every=1)
+
+
+def test_a_vm_outlasts_a_pool_that_turns_read_only(start_cluster, guest, request, tmp_path):
+    command("mkfs.ext4", "-q", "-e", "remount-ro", tmp_path / "pool", "300M")
+    device = command("losetup", "--find", "--show", tmp_path / "pool").strip()
     request.addfinalizer(lambda: command("losetup", "--detach", device))
     hosts = start_cluster("--hosts 1")
     hosts.local("exec hv1 mkdir /var/lib/pvc/nas")
     hosts.local(f"exec hv1 mount {device} /var/lib/pvc/nas")
     pvc("storage pool add nas --directory /var/lib/pvc/nas")
-    pvc("cluster set --hang-timeout 30s")  # for the second wait below
+    # The test waits for this time twice.
+    pvc("cluster set --hang-timeout 30s")
     start_writer(hosts, guest, "hv1", "nas")
     emulator = hosts.local("exec hv1 pgrep -F /run/libvirt/qemu/db.pid")
     Path(f"/sys/fs/ext4/{Path(device).name}/trigger_fs_error").write_text("test")

@@ -87,9 +87,12 @@ async fn work(leaver: &Leaver) -> anyhow::Result<Work> {
     let links: Vec<Link> = serde_json::from_str(&links).context("the output of `ip` could not be read")?;
     let addresses = tool::ip(&["-o", "address", "show"]).await?;
     let mut work = Work::new();
-    for record in
-        [leaver.data().join("floating-address"), leaver.config.guard_dir.join("network/outside-addresses")]
-    {
+    let run = &leaver.config.guard_dir;
+    for record in [
+        leaver.data().join("floating-address"),
+        run.join("floating-address"),
+        run.join("network/outside-addresses"),
+    ] {
         work.extend(of_addresses(&fs::read_to_string(record).unwrap_or_default(), &addresses));
     }
     work.extend(of_links(&links));

@@ -189,11 +189,12 @@ fn at(world: &World, epoch: u64) -> Option<&Primary> {
     world.primary().filter(|primary| primary.epoch == epoch)
 }
 
-/// Another node that can be the primary: of those with the fewest defects, the first one by name.
+/// Another node that can be the primary: of those with the fewest defects, the first fit one by name.
 fn any_other(world: &World, old: &Primary) -> Result<Name, Rejection> {
     let others = world.nodes.values().filter(|node| node.meta.name != old.node);
-    let fit =
-        others.filter(|node| obstacle(world, node).is_none()).min_by_key(|node| defects(world, node).len());
+    let fit = others
+        .filter(|node| obstacle(world, node).is_none())
+        .min_by_key(|node| (defects(world, node).len(), node.is_unfit()));
     fit.map(|node| node.meta.name.clone()).ok_or_else(|| {
         let detail = "no other voting coordinator is reachable";
         let help = "join one, or bring one back: pvc node list";

@@ -32,12 +32,27 @@ pub enum Probe {
     /// Their bonds have all ports, and no link is slow.
     Nic,
     Conntrack,
+    /// FRRouting runs with the wanted configuration.
+    Frr,
+    /// nftables takes PVC's tables.
+    Firewall,
 }
+
+/// So begins the problem of a firewall whose tables could not be written. Its other problems concern single rules.
+pub const NFT_FAILED: &str = "nftables: ";
 
 impl Probe {
     /// Those that a good primary passes.
-    const OF_PRIMARY: [Probe; 6] =
-        [Probe::Floating, Probe::Uplink, Probe::Services, Probe::Tunnel, Probe::Forwarding, Probe::Input];
+    const OF_PRIMARY: [Probe; 8] = [
+        Probe::Floating,
+        Probe::Uplink,
+        Probe::Services,
+        Probe::Tunnel,
+        Probe::Forwarding,
+        Probe::Input,
+        Probe::Frr,
+        Probe::Firewall,
+    ];
 
     pub fn as_str(self) -> &'static str {
         match self {
@@ -54,6 +69,8 @@ impl Probe {
             Probe::Carrier => "carrier",
             Probe::Nic => "nic",
             Probe::Conntrack => "conntrack",
+            Probe::Frr => "frr",
+            Probe::Firewall => "firewall",
         }
     }
 
@@ -63,7 +80,8 @@ impl Probe {
     }
 
     fn problem(self, node: &Node) -> Option<&str> {
-        node.status.facts.network_health.problems.get(self.as_str()).map(String::as_str)
+        let problem = node.status.facts.network_health.problems.get(self.as_str())?;
+        (self != Probe::Firewall || problem.starts_with(NFT_FAILED)).then_some(problem)
     }
 }
 
@@ -76,9 +94,11 @@ pub(crate) fn has_link_problem(node: &Node) -> bool {
     [Probe::Carrier, Probe::Nic].into_iter().any(|probe| probe.problem(node).is_some())
 }
 
-/// Whether VMs on this node would probably not be reached.
-pub(crate) fn cuts_guests_off(node: &Node) -> bool {
-    [Probe::Carrier, Probe::Tunnel].into_iter().any(|probe| probe.problem(node).is_some())
+/// Whether VMs on this node would probably not be reached, or not be checked. An empty hypervisor probes no tunnel.
+pub(crate) fn cuts_guests_off(world: &World, node: &Node) -> bool {
+    let fails = |probe: Probe| probe.problem(node).is_some();
+    [Probe::Carrier, Probe::Tunnel, Probe::Firewall].into_iter().any(fails)
+        || fails(Probe::Frr) && world.networks.values().any(|network| network.managed().is_some())
 }
 
 /// The failed probes that make this node a bad primary.
@@ -120,11 +140,12 @@ pub fn describe<'a>(node: &Node, defects: impl IntoIterator<Item = &'a Probe>) -
     Vec::from_iter(defects.into_iter().map(problem)).join("; ")
 }
 
-/// What the primary fails to provide. Another firewall does not count: its effect is inferred from rules, not measured.
+/// What the primary fails to provide. Another firewall does not count: its effect is inferred from rules, not measured. FRRouting
+/// and nftables may go on with what they had.
 pub fn primary_outage(world: &World) -> Option<String> {
     let node = world.nodes.get(&world.primary()?.node)?;
     let mut failed = defects(world, node);
-    failed.retain(|probe| !matches!(probe, Probe::Forwarding | Probe::Input));
+    failed.retain(|probe| !matches!(probe, Probe::Forwarding | Probe::Input | Probe::Frr | Probe::Firewall));
     (!failed.is_empty())
         .then(|| format!("the primary {} can't serve: {}", node.meta.name, describe(node, &failed)))
 }

@@ -72,7 +72,7 @@ impl<'w> Room<'w> {
             leaving: node.spec.maintenance || node.status.leaving.is_some() || node.is_fenced(),
             resting: node.status.fence.is_some()
                 || crate::hang::may_need_fence(world, node)
-                || cuts_guests_off(node),
+                || cuts_guests_off(world, node),
         }
     }
 

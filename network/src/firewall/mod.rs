@@ -36,6 +36,8 @@ use pvc_model::Name;
 use pvc_model::network::Vni;
 use pvc_model::network::acl::{Acl, Direction};
 use pvc_model::network::host::HostPlan;
+use pvc_model::network::probe::NFT_FAILED;
+use tokio::sync::watch;
 
 pub use changes::watch;
 pub(crate) use networks::storage_servers;
@@ -68,6 +70,7 @@ pub struct Firewall {
     complaint: String,
     proc: PathBuf,
     pressure: Option<Pressure>,
+    has_rules: watch::Sender<bool>,
 }
 
 /// The known state of one of PVC's tables.
@@ -149,7 +152,13 @@ impl Firewall {
             rules: Rules::default(),
             flows,
             complaint: String::new(),
+            has_rules: watch::Sender::new(false),
         }
+    }
+
+    /// Whether it has written the table for routed packets. That drops those of networks which it does not know yet.
+    pub fn has_rules(&self) -> watch::Receiver<bool> {
+        self.has_rules.subscribe()
     }
 
     /// Only the rules of a coordinator track connections.
@@ -223,6 +232,7 @@ impl Firewall {
             table.written.clone_from(wanted);
             table.is_known = alone;
         }
+        self.has_rules.send_if_modified(|has| std::mem::replace(has, routed.is_some()) != *has);
         Ok(said)
     }
 }
@@ -276,7 +286,7 @@ impl Reconciler for Firewall {
     }
 
     async fn reconcile(&mut self, plan: &HostPlan) -> Result<Outcome, Blocked> {
-        let failed = |error: NftError| Blocked::new(format!("nftables: {}", chain_of(&error)));
+        let failed = |error: NftError| Blocked::new(format!("{NFT_FAILED}{}", chain_of(&error)));
         let mut said = self.listen().await?;
         let devices = devices().await?;
         // The checks of NICs do not depend on the bridge.

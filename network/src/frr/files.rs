@@ -50,16 +50,17 @@ pub(super) fn snippets(site: &Site) -> io::Result<String> {
     Ok(text)
 }
 
-/// Lets FRRouting check the configuration. The error is its own message.
-pub(super) async fn check(site: &Site, text: &str) -> Result<(), String> {
+/// Lets FRRouting check the configuration. Returns its refusal. An error says nothing about the text.
+pub(super) async fn check(site: &Site, text: &str) -> Result<Option<String>, String> {
     let path = site.run_dir.join("frr.conf.new");
     fs::create_dir_all(&site.run_dir)
         .and_then(|()| fs::write(&path, text))
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| format!("{}: {error}", path.display()))?;
     let checked = Cmd::new("vtysh").args(["-C", "-f"]).arg(&path).run(CHECKED_WITHIN).await;
     match checked {
-        Ok(_) => Ok(()),
-        Err(CmdError::Start { .. }) => {
+        Ok(_) => Ok(None),
+        Err(refusal @ CmdError::Failed { .. }) => Ok(Some(refusal.to_string())),
+        Err(CmdError::NotInstalled { .. }) => {
             Err("there is no vtysh: install FRRouting (apt-get install frr)".to_owned())
         }
         Err(error) => Err(error.to_string()),

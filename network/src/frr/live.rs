@@ -44,7 +44,8 @@ pub(super) struct Peculiar {
 impl Live {
     pub(super) async fn open(run_dir: &Path) -> Result<Live, VtyError> {
         let mut daemons = BTreeMap::new();
-        for daemon in NEEDED {
+        // zebra gets none of PVC's lines, but without it the kernel learns no new place of a guest.
+        for daemon in NEEDED.into_iter().chain(["zebra"]) {
             daemons.insert(daemon.to_owned(), Vty::open(run_dir, daemon).await?);
         }
         for name in sockets(run_dir) {

@@ -35,8 +35,8 @@ pub use vty::VtyError;
 pub struct Frr {
     site: Site,
     peculiar: Peculiar,
-    /// The last text that FRRouting has checked, and the result, so that each text is checked once.
-    checked: Option<(String, Result<(), String>)>,
+    /// The last text that FRRouting has checked, and its refusal, so that each text is checked once.
+    checked: Option<(String, Option<String>)>,
     arrivals: Arrivals,
     /// Depends on the release of FRRouting that ran last, until another one runs.
     watching: Watching,
@@ -113,10 +113,10 @@ impl Frr {
 
     async fn check(&mut self, text: &str) -> Result<(), String> {
         if self.checked.as_ref().is_none_or(|(checked, _)| checked != text) {
-            self.checked = Some((text.to_owned(), files::check(&self.site, text).await));
+            self.checked = Some((text.to_owned(), files::check(&self.site, text).await?));
         }
         match &self.checked {
-            Some((_, Err(said))) => Err(format!(
+            Some((_, Some(said))) => Err(format!(
                 "FRRouting refuses the configuration; your own settings are in {}: {said}",
                 self.site.frr_snippets_dir.display()
             )),
@@ -150,7 +150,7 @@ async fn cluster_link(site: &Site) -> Result<ClusterLink, String> {
 
 fn help(error: &VtyError) -> String {
     match error {
-        VtyError::NotRunning { daemon, .. } if daemon == "bfdd" || daemon == "bgpd" => {
+        VtyError::NotRunning { .. } => {
             format!("FRRouting: {error}: systemctl enable frr; systemctl restart frr")
         }
         _ => format!("FRRouting: {error}"),

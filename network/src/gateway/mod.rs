@@ -47,6 +47,8 @@ pub struct Gateway {
     repeater: Repeater,
     /// Networks that no longer have a router, and since when.
     lingering: BTreeMap<Vni, Instant>,
+    /// Whether the firewall has written its tables. Until then, an address would let everything through.
+    has_rules: watch::Receiver<bool>,
 }
 
 /// The differences between the wanted and the present addresses.
@@ -60,7 +62,17 @@ struct Difference {
 
 impl Gateway {
     pub fn new(site: crate::Site) -> Self {
-        Gateway { outside: Outside::new(&site), repeater: Repeater::default(), lingering: BTreeMap::new() }
+        Self::behind_firewall(site, watch::channel(true).1)
+    }
+
+    /// It adds addresses only while `has_rules` is true. Those of an earlier daemon stay.
+    pub fn behind_firewall(site: crate::Site, has_rules: watch::Receiver<bool>) -> Self {
+        Gateway {
+            outside: Outside::new(&site),
+            repeater: Repeater::default(),
+            lingering: BTreeMap::new(),
+            has_rules,
+        }
     }
 
     /// Whether this host may have outside addresses.
@@ -87,9 +99,14 @@ impl Gateway {
         let devices = netlink.devices().await?;
         let bridges = bridges(&devices);
         let there = netlink.addresses().await?;
+        let may_add = *self.has_rules.borrow();
         // These come first: another host may be waiting until they are gone here.
-        let (mut done, mut problems) = self.outside.put_right(plan, &netlink, &devices, &there).await;
+        let (mut done, mut problems) =
+            self.outside.put_right(plan, may_add, &netlink, &devices, &there).await;
         let mut difference = difference(plan, &bridges, &there);
+        if !may_add && !std::mem::take(&mut difference.add).is_empty() {
+            problems.push("the gateways wait for the firewall's rules".to_owned());
+        }
         self.linger(plan.gateway_role.has_gateways(), &mut difference.remove);
         // Remove before adding: the kernel treats an address with another prefix length as the same address, but this
         // code as a different one.

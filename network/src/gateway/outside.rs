@@ -69,6 +69,7 @@ impl Outside {
     pub(super) async fn put_right(
         &mut self,
         plan: &HostPlan,
+        may_add: bool,
         netlink: &Netlink,
         devices: &[Device],
         addresses: &[Address],
@@ -108,6 +109,10 @@ impl Outside {
                         "{address} is already on {device}, and pvcd has not added it there: remove it by hand (ip \
                          address del {address}/32 dev {device})"
                     ));
+                    continue;
+                }
+                None if !may_add => {
+                    problems.push(format!("{address} waits for the firewall's rules"));
                     continue;
                 }
                 None => {}
@@ -339,7 +344,7 @@ mod tests {
             complaint: String::new(),
         };
         let (_, problems) =
-            outside.put_right(&HostPlan::default(), &Netlink::open().unwrap(), &[], &[]).await;
+            outside.put_right(&HostPlan::default(), true, &Netlink::open().unwrap(), &[], &[]).await;
         assert_eq!(problems.len(), 1);
         assert!(*outside.held.borrow());
     }

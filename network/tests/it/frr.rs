@@ -129,6 +129,21 @@ fn frrouting_is_told_what_differs_and_keeps_what_is_others() {
             assert!(has(&shown, &entry), "{shown:#?}");
         }
 
+        // A check that could not be made is repeated.
+        let draft = site.run_dir.join("frr.conf.new");
+        fs::remove_file(&draft).and_then(|()| fs::create_dir(&draft)).expect("an obstacle");
+        plan.networks = vec![managed(9, &["10.0.10.1/24"])];
+        let reason = part.reconcile(&plan).await.expect_err("it can't be checked").reason;
+        assert!(!reason.contains("refuses"), "{reason}");
+        fs::remove_dir(&draft).expect("a directory");
+        part.reconcile(&plan).await.expect("it can be done");
+
+        let (zebra, away) = (dir.path().join("zebra.vty"), dir.path().join("away"));
+        fs::rename(&zebra, &away).expect("its socket");
+        let reason = part.reconcile(&plan).await.expect_err("zebra is needed").reason;
+        assert!(reason.contains("zebra does not run"), "{reason}");
+        fs::rename(&away, &zebra).expect("its socket");
+
         // Users' own settings are added, and removed again.
         let snippets = &site.frr_snippets_dir;
         fs::create_dir_all(snippets).expect("a directory");

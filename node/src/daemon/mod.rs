@@ -376,8 +376,11 @@ struct HostSettings {
     agent: Settings,
 }
 
+/// It is not on the system disk, which may be read-only or hang. A daemon of 0.2.0 may have left it there.
 fn floating_record(config: &DaemonConfig) -> Record {
-    Record::at(&config.data_dir.join("floating-address"))
+    const FILE: &str = "floating-address";
+    let earlier = config.data_dir.join(FILE);
+    Record::at(&if earlier.exists() { earlier } else { config.guard_dir.join(FILE) })
 }
 
 fn host_settings(config: &DaemonConfig) -> anyhow::Result<HostSettings> {

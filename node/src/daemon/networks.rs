@@ -94,12 +94,14 @@ pub(super) async fn start(
     let (links, rules) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let (gateway, idle) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let (dhcp, events) = Dhcp::new(&site);
-    let gateways = Gateway::new(site.clone());
+    let firewall = Firewall::new(site.clone());
+    let gateways = Gateway::behind_firewall(site.clone(), firewall.has_rules());
+    tasks.spawn(hear_table(firewall.has_rules(), gateway.clone()));
     let mut outside = gateways.outside();
     let each: [(Box<dyn Reconciler>, &Arc<Notify>); 6] = [
         (Box::new(Links::new(site.clone())), &links),
         (Box::new(gateways), &gateway),
-        (Box::new(Firewall::new(site.clone())), &rules),
+        (Box::new(firewall), &rules),
         (Box::new(Frr::new(site.clone())), &idle),
         (Box::new(dhcp), &idle),
         (Box::new(Dns::new(&site, Ports::default())), &idle),
@@ -165,6 +167,12 @@ async fn site(config: &DaemonConfig) -> anyhow::Result<Site> {
         frr_snippets_dir: set.frr_snippets.clone(),
         program,
     })
+}
+
+async fn hear_table(mut has_rules: watch::Receiver<bool>, gateway: Arc<Notify>) {
+    while has_rules.changed().await.is_ok() {
+        gateway.notify_one();
+    }
 }
 
 async fn hear_devices(parts: [Arc<Notify>; 3]) {

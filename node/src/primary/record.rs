@@ -46,7 +46,11 @@ impl Record {
     pub fn write(&self, floating: &Floating) -> Result<(), FileError> {
         let line = format!("{} {}\n", floating.address, floating.device);
         match &self.0 {
-            Place::File(file) => durable_file::write(file, line.as_bytes(), 0o644),
+            Place::File(file) => {
+                // The guard's service creates it, if it runs. If this fails, the write says why.
+                drop(file.parent().map(std::fs::create_dir_all));
+                durable_file::write(file, line.as_bytes(), 0o644)
+            }
             Place::Memory(kept) => {
                 *kept.lock() = Some(floating.clone());
                 Ok(())

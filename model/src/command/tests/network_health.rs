@@ -8,11 +8,11 @@ use crate::change::{Changes, Object};
 use crate::command::{Command, Ending, NetworkCommand};
 use crate::network::dependency::{ROUTER_PURPOSE, hidden_hardware, refuse_hidden};
 use crate::network::fabric::Peer;
-use crate::network::probe::{Probe, all_sessions_are_down, defects, primary_outage};
+use crate::network::probe::{NFT_FAILED, Probe, all_sessions_are_down, defects, primary_outage};
 use crate::network::relief::Relief;
 use crate::network::{Attachment, NetworkKind, Reservation, Vni};
 use crate::node::{NetworkHealth, Node, NodeFacts, NodeRole, Reachability};
-use crate::primary::{Candidate, STEADY, choose};
+use crate::primary::{Candidate, PrimaryPhase, STEADY, choose};
 use crate::testing::{Cluster, name, spec};
 use crate::vm::{Nic, VmSpec};
 
@@ -244,13 +244,37 @@ fn an_earlier_defect_keeps_no_node_from_relieving_another_one() {
 }
 
 #[test]
+fn a_coordinator_without_rules_or_a_system_disk_is_the_last_to_become_primary() {
+    let with = |part: &str, problem: &str| NodeFacts {
+        network_health: NetworkHealth {
+            problems: [(part.to_owned(), problem.to_owned())].into(),
+            ..NetworkHealth::default()
+        },
+        ..NodeFacts::default()
+    };
+    for (facts, chosen) in [
+        (with("firewall", "nftables: no such module"), "hv3"),
+        (with("firewall", "network 7: rule web has no effect"), "hv2"),
+        (with("frr", "zebra does not run"), "hv3"),
+        (NodeFacts { problem: "its system disk is read-only".to_owned(), ..NodeFacts::default() }, "hv3"),
+    ] {
+        let mut cluster = cluster();
+        cluster.tells_facts("hv2", facts);
+        assert_eq!(choose(&cluster.world, &candidates()[1..]), Some(name(chosen)));
+        cluster.ok(Command::HandOverPrimary { from: Some(name("hv1")), to: None });
+        assert_eq!(cluster.world.primary().unwrap().phase, PrimaryPhase::HandingOver { to: name(chosen) });
+    }
+}
+
+#[test]
 fn a_node_whose_guests_could_not_be_reached_is_the_last_choice() {
-    for probe in [Probe::Carrier, Probe::Tunnel] {
+    for probe in [Probe::Carrier, Probe::Tunnel, Probe::Frr, Probe::Firewall] {
         let mut cluster = Cluster::newest(&NODES);
+        cluster.ok(create(1001, managed("lan", "10.1.0.0/24", "")));
         cluster.running("a", "hv1");
         cluster.running("b", "hv2");
         let mut facts = cluster.world.nodes[&name("hv3")].status.facts.clone();
-        facts.network_health.problems.insert(probe.as_str().to_owned(), "broken".to_owned());
+        facts.network_health.problems.insert(probe.as_str().to_owned(), format!("{NFT_FAILED}broken"));
         cluster.tells_facts("hv3", facts);
         for (dead, refuge) in [("hv2", "hv1"), ("hv1", "hv3")] {
             cluster.unreachable(dead);
