@@ -128,6 +128,12 @@ impl<'w> Pools<'w> {
         }
     }
 
+    /// Like [`Pools::lack`], for work that writes to the pool.
+    pub fn lack_for_writing(&self, node: &Node, pool: &Name) -> Option<String> {
+        let is_read_only = node.status.facts.storage.read_only.contains(pool);
+        self.lack(node, pool).or_else(|| is_read_only.then(|| READ_ONLY.to_owned()))
+    }
+
     /// The first pool of the VM's volumes that a node can't use, with the reason.
     pub fn lack_of(&self, vm: &Vm, node: &Name) -> Option<(Name, String)> {
         if !self.is_uneven() {
@@ -136,8 +142,8 @@ impl<'w> Pools<'w> {
         let node = self.world.nodes.get(node)?;
         vm.spec.disks.iter().find_map(|disk| {
             let pool = self.world.pool_of(disk);
-            let is_refused = disk.is_written() && node.status.facts.storage.read_only.contains(&pool);
-            let lack = self.lack(node, &pool).or_else(|| is_refused.then(|| READ_ONLY.to_owned()))?;
+            let lack =
+                if disk.is_written() { self.lack_for_writing(node, &pool) } else { self.lack(node, &pool) }?;
             Some((pool, lack))
         })
     }

@@ -82,7 +82,8 @@ pub(super) fn lack_of_assignments(
     let mut draft = Draft::new(world, "", context);
     if node.status.facts.problem.is_empty() {
         node.status.facts.problem =
-            "its heartbeats arrive, but it receives no assignments; check the MTU of its link and switch port".to_owned();
+            "its heartbeats arrive, but it receives no assignments; its link may drop large packets"
+                .to_owned();
         node.meta.updated = draft.context.now;
         draft.put(Object::Node(node));
     }

@@ -66,6 +66,9 @@ fn power(world: &World, old: &Vm, new: &Vm) -> Option<Said> {
         return Some(said("power", text));
     }
     if new.release && !old.release && !new.is_proven_off() {
+        if let Some(waits) = new.waits.as_ref().filter(|_| old.waits.is_none()) {
+            return Some(said("power", format!("stop requested, to start it again: {}", waits.reason)));
+        }
         let Some(task) = &new.task else {
             return Some(said("power", "shutdown requested, because its node is being emptied or shut down"));
         };

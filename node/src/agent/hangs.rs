@@ -119,11 +119,12 @@ impl Hangs {
         self.emulators.contains(&uid)
     }
 
-    /// Whether a disk of the VM is in a directory that does not answer.
+    /// Whether a disk of the VM is in, or moves to, a directory that does not answer.
     pub fn has_silent_mount(&self, view: &NodeView, vm: &Vm) -> bool {
         let is_silent =
             |pool: &Name| self.silent_pools.get(pool).is_some_and(|silent| !silent.has_progress());
-        pools_of(view, vm).any(|pool| is_silent(pool) && !is_in_ceph(view, pool) && !is_in_lvm(view, pool))
+        let mut pools = pools_of(view, vm).chain(vm.disk_move.iter().map(|disk_move| &disk_move.to.pool));
+        pools.any(|pool| is_silent(pool) && !is_in_ceph(view, pool) && !is_in_lvm(view, pool))
     }
 
     /// For users, if the guest has had I/O errors.
@@ -197,9 +198,12 @@ impl Hangs {
             // A pool outside Ceph needs the stronger remedy.
             let pool = hung.min_by_key(|pool| is_in_ceph(view, pool)).cloned();
             let fails_to_write = self.io_errors.get(&vm.uid()).is_some_and(|errors| errors.is_blocked);
-            pool.map(Hang::Pool)
-                .or_else(|| self.is_emulator_hung(vm.uid()).then_some(Hang::Emulator))
-                .or_else(|| fails_to_write.then_some(Hang::WriteErrors))
+            // A restart would wait for that mount too, and then end in a fence.
+            if pool.is_some() || self.has_silent_mount(view, vm) {
+                return pool.map(Hang::Pool);
+            }
+            let emulator = self.is_emulator_hung(vm.uid()).then_some(Hang::Emulator);
+            emulator.or(fails_to_write.then_some(Hang::WriteErrors))
         };
         running_vms(view, node).filter_map(|vm| Some((vm.uid(), hang(vm)?))).take(BLOCKED_MAX).collect()
     }

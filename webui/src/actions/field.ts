@@ -39,7 +39,7 @@ export interface Options {
   dependsOn?: string;
   /** While it is empty, the field is shown only if one of these is filled. */
   after?: string[];
-  /** It is also sent if only this other field has changed, because the server would then reset it. */
+  /** In an edit, it is also sent if only this other field has changed, because the server would then reset it. */
   sentWith?: string;
   /** Fields of one group stand together. */
   group?: string;

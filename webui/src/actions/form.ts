@@ -57,6 +57,7 @@ export const changedFields = (action: Action, values: Values) =>
 
 function sentFields(action: Action, values: Values): Field[] {
   const changed = changedFields(action, values);
+  if (!action.current) return changed;
   const isSent = (field: Field) => changed.some((other) => other === field || other.path === field.sentWith);
   return (action.fields ?? []).filter(isSent);
 }

@@ -11,7 +11,7 @@ import { nodeActions } from '../../src/actions/nodes';
 import { addOsd, osdActions } from '../../src/actions/osds';
 import { PartialFailure, perform } from '../../src/actions/perform';
 import { addRepository } from '../../src/actions/repositories';
-import { poolActions } from '../../src/actions/storage';
+import { poolActions, storageActions } from '../../src/actions/storage';
 import { nicActions } from '../../src/actions/vm-devices';
 import { vmPowerActions } from '../../src/actions/vm-power';
 import { createVolume, volumeActions } from '../../src/actions/volumes';
@@ -43,6 +43,10 @@ test('a pool with fewer replicas keeps the minimum that the form shows', () => {
   const values = { ...initialValues(action), copies: '2' };
   assert.deepEqual(buildRequest(action, values), { name: 'vms', copies: 2, leastCopies: 2 });
   assert.equal(buildCommand(action, values), 'pvc storage pool modify vms --replicas 2 --least 2');
+  assert.equal(
+    buildCommand(storageActions.addCephPool, { name: 'vms', copies: '2' }),
+    'pvc storage pool add vms --replicas 2',
+  );
 });
 
 test('a setting that has no empty value is required', () => {

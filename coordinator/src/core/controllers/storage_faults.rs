@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use pvc_model::change::Collection;
 use pvc_model::hang::{self, NoRemedy, Remedy};
-use pvc_model::storage::{FILLING_PERCENT, Pools, READ_ONLY};
+use pvc_model::storage::{FILLING_PERCENT, Pools};
 use pvc_model::written::{listed, show_seconds};
 use pvc_model::{Command, Name, Vm, World};
 use tokio::time::Instant;
@@ -74,9 +74,9 @@ fn troubles(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> Vec<Finding> {
         let health = &node.status.facts.storage;
         let lack = |pool: &Name| {
             let unmarked = unmarked.contains(&(name.clone(), pool.clone()));
-            let why = pools.lack(node, pool).or_else(|| unmarked.then(|| UNMARKED.to_owned()));
-            let is_read_only = || health.read_only.contains(pool) && is_written(world, pool);
-            let why = why.or_else(|| is_read_only().then(|| READ_ONLY.to_owned()))?;
+            let must_write = health.read_only.contains(pool) && is_written(world, pool);
+            let why = if must_write { pools.lack_for_writing(node, pool) } else { pools.lack(node, pool) };
+            let why = why.or_else(|| unmarked.then(|| UNMARKED.to_owned()))?;
             Some((format!("pool/{pool}"), format!("storage pool {pool} can't be used: {why}")))
         };
         let (lacking, reasons): (Vec<String>, Vec<String>) = health.pools.keys().filter_map(lack).unzip();

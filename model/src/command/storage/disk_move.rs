@@ -44,7 +44,7 @@ pub(super) fn check(world: &World, vm: &Vm, volume: &Volume, pool: &Name) -> Res
         return must_be_off("its disk may have a writeback cache, which is not safe in a shared directory");
     }
     let node = vm.placement.as_ref().and_then(|placement| world.nodes.get(&placement.node));
-    match node.and_then(|node| storage::Pools::of(world).lack(node, pool)) {
+    match node.and_then(|node| storage::Pools::of(world).lack_for_writing(node, pool)) {
         Some(why) => Err(Rejection::precondition("pool-on-node", vm.subject(), format!("its node: {why}"))),
         None => Ok(()),
     }

@@ -88,7 +88,7 @@ pub(in crate::command) fn holder(
         .nodes
         .values()
         .filter(|node| node.is_reachable() && !node.spec.maintenance && !node.is_denied_lease());
-    let first = able.find(|node| pools.lack(node, &spec.pool).is_none());
+    let first = able.find(|node| pools.lack_for_writing(node, &spec.pool).is_none());
     let first = first.ok_or_else(|| {
         refuse(format!("no node can use pool {} now", spec.pool)).help("pvc storage pool list")
     })?;
@@ -209,8 +209,13 @@ pub(in crate::command) fn require_rolled_back(world: &World, volume: &Volume) ->
     let Some(snapshot) = volume.unfinished_roll_back() else { return Ok(()) };
     claim::require(world, &[Mode::Shared.volume(&volume.meta.name, VolumePart::Content)], None)?;
     let detail = format!("its rollback to {snapshot} failed, so its content may be half old and half new");
-    Err(Rejection::precondition("roll-back-complete", volume.subject(), detail)
-        .help(format!("repeat it: pvc storage volume snapshot rollback {} {snapshot}", volume.meta.name)))
+    // The rollback of the volume alone would leave out the VM's firmware state.
+    let vm = volume.status.roll_back.as_ref().and_then(|request| world.vm_by_uid(request.state_of?));
+    let help = match vm {
+        Some(vm) => format!("repeat it: pvc vm snapshot rollback {} {snapshot}", vm.meta.name),
+        None => format!("repeat it: pvc storage volume snapshot rollback {} {snapshot}", volume.meta.name),
+    };
+    Err(Rejection::precondition("roll-back-complete", volume.subject(), detail).help(help))
 }
 
 /// Refuses to change the content of an image.

@@ -52,8 +52,11 @@ pub(in crate::command) fn give_worker(world: &World, volume: &mut Volume) {
         (volume.status.worker, volume.status.witness) = (Some(node), witness(world, &pools, volume));
         return;
     }
-    let needed = [Some(volume.spec.pool.clone()), source_pool(world, volume).cloned()];
-    let lacks = |node: &Node| needed.iter().flatten().any(|pool| pools.lack(node, pool).is_some());
+    let read = source_pool(world, volume).cloned();
+    let lacks = |node: &Node| {
+        pools.lack_for_writing(node, &volume.spec.pool).is_some()
+            || read.as_ref().is_some_and(|pool| pools.lack(node, pool).is_some())
+    };
     let able = |node: &&Node| {
         let in_service = !node.spec.maintenance && node.status.leaving.is_none() && !node.is_denied_lease();
         node.is_reachable() && in_service && node.status.facts.problem.is_empty()

@@ -132,7 +132,7 @@ fn no_fence_for_a_blocked_vm_ends_a_guest_that_the_cluster_does_not_know() {
 }
 
 #[test]
-fn a_vm_is_not_ended_for_a_pool_that_is_read_only_everywhere() {
+fn only_nodes_that_can_write_a_pool_get_its_vms_and_its_work() {
     let mut cluster = cluster("shared");
     let report = |cluster: &mut Cluster, node: &str, pools: &[&str]| {
         let mut facts = cluster.world.nodes[&name(node)].status.facts.clone();
@@ -149,6 +149,14 @@ fn a_vm_is_not_ended_for_a_pool_that_is_read_only_everywhere() {
     assert_eq!(crate::storage::Pools::of(&cluster.world).lack_of(&reader, &name("hv1")), None);
     report(&mut cluster, "hv1", &[]);
     assert_eq!(remedy(&cluster), Ok(Remedy::Restart));
+    for number in 0..10 {
+        let volume = format!("new{number}");
+        cluster.ok(CreateVm {
+            name: name(&volume),
+            spec: VmSpec { disks: vec![disk(&volume, 1 << 20)], ..spec() },
+        });
+        assert_eq!(cluster.world.volumes[&name(&volume)].status.worker, Some(name("hv1")));
+    }
 }
 
 #[test]
@@ -166,6 +174,9 @@ fn a_vm_whose_writes_fail_is_restarted_once_and_only_where_its_pool_works() {
     assert_eq!(remedy(&cluster), Err(NoRemedy::NoPlace));
     report_pool(&mut cluster, "hv2", "shared", "");
     recover(&mut cluster, Remedy::Restart);
+    let events = cluster.events_of(cluster.vm("a").uid());
+    let expected = "power: stop requested, to start it again: its writes to a disk fail";
+    assert!(events.iter().any(|event| event == expected), "{events:?}");
     cluster.sees("a", ObservedPhase::Stopped);
     report_hang(&mut cluster, None);
     cluster.ok(ClearFault { name: name("vm-stalled.a") });

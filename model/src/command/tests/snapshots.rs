@@ -204,6 +204,9 @@ fn memory_needs_all_disks_in_directories() {
 #[test]
 fn a_vm_does_not_start_until_a_failed_rollback_is_repeated() {
     let mut c = cluster();
+    let mut with_variables = c.vm("a");
+    with_variables.spec.firmware = crate::vm::Firmware::Uefi;
+    c.put(crate::Object::Vm(with_variables));
     c.ok(take("s"));
     c.work_volumes();
     c.ok(back("s"));
@@ -220,7 +223,9 @@ fn a_vm_does_not_start_until_a_failed_rollback_is_repeated() {
     let copy = Disk { image: Some(name("a-root")), ..disk("b-root", 0) };
     let clone = CreateVm { name: name("b"), spec: VmSpec { disks: vec![copy], ..spec() } };
     for command in [start(), take("u"), clone, DeleteVmSnapshot { vm: name("a"), snapshot: name("t") }] {
-        assert_eq!(c.rule(command), "roll-back-complete");
+        let refusal = c.run(command).expect_err("it is refused");
+        assert_eq!(refusal.rule, "roll-back-complete");
+        assert_eq!(refusal.help, "repeat it: pvc vm snapshot rollback a t");
     }
     c.ok(back("t"));
     c.work_volumes();

@@ -254,7 +254,7 @@ pub(in crate::command) fn local_node(world: &World, vm: &Vm, pool: &Name) -> Opt
         .nodes
         .values()
         .filter(|node| can_hold(world, pool, &node.meta.name) && is_allowed(&node.meta.name))
-        .filter(|node| pools.lack(node, pool).is_none())
+        .filter(|node| pools.lack_for_writing(node, pool).is_none())
         .min_by_key(|node| {
             let taken_mib = bound.get(&node.meta.name).copied().unwrap_or(0) + needed_mib(spec);
             let obstacle = table.obstacle(vm, &node.meta.name);

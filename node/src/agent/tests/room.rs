@@ -52,6 +52,13 @@ async fn a_guest_whose_copy_hangs_is_stalled_and_not_blocked() {
     lab.pass(60.0).await;
     assert!(storage().stalled[&lab.vm("a").uid()].contains("move of its disk"));
     assert!(storage().blocked.is_empty());
+    // QEMU waits for the copy. To end it would make libvirt wait too.
+    lab.hosts.faults(&name("hv1"), |faults| faults.frozen_guests.extend([lab.vm("a").uid()]));
+    lab.pass(60.0).await;
+    assert!(storage().blocked.is_empty());
+    lab.ok(StopVm { name: name("a") });
+    lab.pass(30.0).await;
+    assert_eq!(lab.writer("a"), "hv1");
 
     fast.faults(|faults| {
         faults.check_timeout = None;
@@ -59,6 +66,7 @@ async fn a_guest_whose_copy_hangs_is_stalled_and_not_blocked() {
     });
     lab.pass(30.0).await;
     assert!(storage().stalled.is_empty());
+    assert_eq!(lab.writer("a"), "");
 }
 
 #[tokio::test(start_paused = true)]
