@@ -285,23 +285,24 @@ def test_a_cluster_gets_all_of_its_state_back_or_names_it(hosts, logs):
 def test_a_cluster_comes_back_with_a_reused_name_and_a_forwarder_in_a_vm(hosts, logs):
     vault = add_repository("vault")
     pvc(LAN)
-    create_vm("dns", options="--nic network=1001,address=10.47.1.53")
+    import_volume("data", "older")
+    import_volume("dns")
+    pvc(f"vm create dns --disk data --disk dns {SMALL} --nic network=1001,address=10.47.1.53")
     pvc("network fabric set --forwarder 10.47.1.53")
     create_vm("web")
-    import_volume("data", "older")
-    pvc("vm disk add dns data")
     pvc("backup create dns")
     pvc("backup create --cluster")
-    volume("rename data dns-data")
+    volume("rename data system")
     import_volume("data", "newer")
     pvc("vm disk add web data")
     pvc("backup create web")
 
     with another_cluster(hosts, "b", logs) as new, at(new):
-        assert "a newer volume has its name" in pvc(f"cluster restore --from {vault} --key-file {KEY}")["message"]
-        for vm, disk, file in [("dns", "data-restored", "older"), ("web", "data", "newer")]:
-            assert [one["volume"] for one in pvc(f"vm info {vm}")["spec"]["disks"]] == [vm, disk]
-            new.holds(disk, file)
+        assert "a newer disk has the name data" in pvc(f"cluster restore --from {vault} --key-file {KEY}")["message"]
+        for vm, disks in [("dns", ["dns-data", "dns"]), ("web", ["web", "data"])]:
+            assert [disk["volume"] for disk in pvc(f"vm info {vm}")["spec"]["disks"]] == disks
+        new.holds("dns-data", "older")
+        new.holds("data", "newer")
         assert "10.47.1.53" in pvc("network fabric info", text=True)
 
 

@@ -208,6 +208,16 @@ impl Fitting<'_> {
                 volume = copy;
                 disk.volume = volume.to_string();
             }
+            if options.namesakes.contains(&volume) {
+                let other = name("volume", "volume", &format!("{}-{volume}", self.name))?;
+                notes.push(format!("a newer disk has the name {volume}, so its own is {other}"));
+                if disk.serial.is_empty() {
+                    disk.serial = Disk::new(volume.clone(), world.default_pool()).serial_number();
+                }
+                changed.insert(volume, Some(other.clone()));
+                volume = other;
+                disk.volume = volume.to_string();
+            }
             if let Some(own) = renamed.get(&volume) {
                 changed.insert(volume, Some(own.volume.clone()));
                 volume = own.volume.clone();

@@ -68,6 +68,8 @@ pub(super) struct Options {
     pub volumes: BTreeMap<Uid, Name>,
     /// Disks of the backup that come from another one.
     pub without: BTreeSet<Name>,
+    /// Disks of the backup whose names belong to others.
+    pub namesakes: BTreeSet<Name>,
     /// Disks whose volumes are restored already.
     pub attach: Vec<Disk>,
     /// For a new volume, instead of the one in the backup.

@@ -58,6 +58,8 @@ pub(super) struct VmItem {
     pub needs: BTreeSet<Uid>,
     /// Disks of its backup that come from another one.
     pub without: BTreeSet<Name>,
+    /// Disks of its backup that get other names, because newer disks have theirs.
+    pub namesakes: BTreeSet<Name>,
     /// Its disks that come from other backups, by their volumes.
     pub attach: BTreeMap<Uid, Disk>,
 }
@@ -299,6 +301,7 @@ impl<'a> Planner<'a> {
                 was_running: saved.is_some_and(|vm| vm.desired == Power::On),
                 needs: BTreeSet::new(),
                 without: BTreeSet::new(),
+                namesakes: BTreeSet::new(),
                 attach: BTreeMap::new(),
             });
         }

@@ -42,7 +42,9 @@ fn of_item(here: Here<'_>, item: &Item, action: RestoreAction, is_rehearsal: boo
 fn taken_disk(here: Here<'_>, vm: &VmItem) -> Option<Name> {
     let disks = vm.item.backup.iter().flat_map(|backup| &backup.disks).filter(|disk| !disk.image);
     let mut names = disks.filter_map(|disk| disk.volume.parse::<Name>().ok());
-    names.find(|name| !vm.without.contains(name) && here.world.volumes.contains_key(name))
+    names.find(|name| {
+        !vm.without.contains(name) && !vm.namesakes.contains(name) && here.world.volumes.contains_key(name)
+    })
 }
 
 /// The hosts' own networks in which no node could start its VMs. A rehearsal's VMs don't show that, because they get other networks.

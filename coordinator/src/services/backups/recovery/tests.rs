@@ -192,26 +192,27 @@ async fn a_disk_whose_name_another_vm_has_got_since_the_state_is_restored_beside
         backup.disks[0].create_time = Some(pvc_proto::convert::wire_time(Timestamp(seconds * 1000)));
         backup
     };
-    let vault = |newer_disk: u64| {
+    let vault = |older: Backup, newer_disk: u64| {
         let objects = [web(&["data"]), Object::Vm(vm(meta("db", 2, 1), &[])), volume(meta("data", 3, 1))];
-        let backups = [
-            created(backup("vm/web", 1, 10, &["data"]), 1),
-            created(backup("vm/db", 2, 110, &["data"]), newer_disk),
-        ];
-        Vault::with(objects, backups)
+        Vault::with(objects, [created(older, 1), created(backup("vm/db", 2, 110, &["data"]), newer_disk)])
     };
-    assert_eq!(vault(105).sources().await, "vm/db@110 vm/web@10 volume/data-restored@10");
-    let contents = vault(105).contents().await;
-    assert_eq!(contents.volumes[0].disk, Some(name("data")));
-    assert_eq!(contents.vms[1].without, [name("data")].into());
-    assert_eq!(contents.vms[1].attach[&uid(3)].serial, "data");
+    for time in [10, 102] {
+        let vault = vault(backup("vm/web", 1, time, &["data"]), 105);
+        assert_eq!(vault.sources().await, format!("vm/db@110 vm/web@{time}"));
+        let web = &vault.contents().await.vms[1];
+        assert_eq!((&web.namesakes, web.without.len()), (&[name("data")].into(), 0));
+    }
+
+    // Only the volume's own backup has it.
+    let mut own = vault(backup("volume/data", 3, 10, &["data"]), 105);
+    own.all = newest_first([own.all.clone(), vec![backup("vm/web", 1, 9, &[])]].concat());
+    assert_eq!(own.sources().await, "vm/db@110 vm/web@9 volume/data-restored@10");
+    assert_eq!(own.contents().await.vms[1].attach[&uid(3)].serial, "data");
 
     // The disk itself has gone to the other VM.
-    assert_eq!(vault(1).sources().await, "vm/db@110 vm/web@10");
-    assert_eq!(
-        vault(1).contents().await.vms[1].item.notes,
-        ["another VM has its disk data in a newer backup"]
-    );
+    let moved = vault(backup("vm/web", 1, 10, &["data"]), 1);
+    assert_eq!(moved.sources().await, "vm/db@110 vm/web@10");
+    assert_eq!(moved.contents().await.vms[1].item.notes, ["another VM has its disk data in a newer backup"]);
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::contents::{Contents, Index, Item, Planner, VmItem, VolumeItem};
 use crate::services::backups::catalog::{is_state, time_of};
-use crate::services::backups::history::{is_other_volume, is_same_volume};
+use crate::services::backups::history::{disk_created, is_other_volume, is_same_volume};
 
 /// The disks that are restored with their VMs.
 #[derive(Default)]
@@ -24,6 +24,8 @@ struct Claims {
     covered: BTreeSet<Uid>,
     /// The volumes of the state whose names another VM's disks have got since.
     displaced: BTreeSet<Uid>,
+    /// For each VM, the disks of its backup whose names another VM's disks have got since.
+    namesakes: BTreeMap<Uid, BTreeSet<Name>>,
 }
 
 fn disk_names(backup: &Backup) -> impl Iterator<Item = Name> {
@@ -109,9 +111,23 @@ async fn claims(planner: &Planner<'_>, index: &Index<'_>, vms: &[VmItem]) -> Res
         vms.iter().filter_map(|vm| Some((vm.item.uid, vm.item.backup.as_ref()?))).collect();
     backups.sort_by_key(|(_, backup)| Reverse(time_of(backup)));
     let mut claims = Claims::default();
-    for (vm, backup) in backups {
-        let names: BTreeSet<Name> =
-            disk_names(backup).filter(|name| !claims.names.contains_key(name)).collect();
+    for &(vm, backup) in &backups {
+        let (taken, names): (BTreeSet<Name>, BTreeSet<Name>) =
+            disk_names(backup).partition(|name| claims.names.contains_key(name));
+        for name in taken {
+            let newer = backups.iter().find(|(other, _)| *other == claims.names[&name]);
+            let theirs = newer.and_then(|(_, newer)| disk_created(newer, &name));
+            let Some(created) = disk_created(backup, &name) else { continue };
+            let saved = old.volumes.get(&name).filter(|volume| volume.meta.created == created);
+            let was_attached = saved.is_some()
+                && old.vm_by_uid(vm).is_some_and(|vm| vm.volume_names().any(|own| *own == name));
+            if theirs.is_some_and(|theirs| theirs != created)
+                && (was_attached || planner.is_after_state(backup))
+            {
+                claims.covered.extend(saved.map(|volume| volume.meta.uid));
+                claims.namesakes.entry(vm).or_default().insert(name);
+            }
+        }
         // It knows better than the state whose disks they are.
         if planner.is_after_state(backup) {
             for volume in names.iter().filter_map(|name| old.volumes.get(name)) {
@@ -228,6 +244,7 @@ async fn item(
 /// Says which volumes the VM needs, and which disks of its backup it leaves to others.
 fn connect(planner: &Planner<'_>, vm: &mut VmItem, claims: &Claims, volumes: &BTreeMap<&Name, &Item>) {
     let (Some(spec), Some(backup)) = (&vm.spec, &vm.item.backup) else { return };
+    vm.namesakes = claims.namesakes.get(&vm.item.uid).cloned().unwrap_or_default();
     // Its XML names its disks.
     let is_fixed = !spec.raw_xml.is_empty();
     let images =
@@ -235,6 +252,9 @@ fn connect(planner: &Planner<'_>, vm: &mut VmItem, claims: &Claims, volumes: &BT
     vm.needs.extend(images.filter_map(|image| Some(volumes.get(&image)?.uid)));
     for disk in &spec.disks {
         let Some(volume) = volumes.get(&disk.volume) else { continue };
+        if claims.displaced.contains(&volume.uid) && claims.names.get(&disk.volume) == Some(&vm.item.uid) {
+            continue;
+        }
         vm.needs.insert(volume.uid);
         let is_shared = disk.cdrom
             || backup.disks.iter().any(|saved| saved.image && saved.volume == disk.volume.as_str());
@@ -264,7 +284,8 @@ fn connect(planner: &Planner<'_>, vm: &mut VmItem, claims: &Claims, volumes: &BT
     vm.item.notes.extend(younger.map(|volume| {
         format!("{} is younger than the backup, and gets the data of the disk before it", volume.meta.name)
     }));
-    for name in disk_names(backup).filter(|name| !is_fixed && claims.names.get(name) != Some(&vm.item.uid)) {
+    let is_own = |name: &Name| claims.names.get(name) == Some(&vm.item.uid) || vm.namesakes.contains(name);
+    for name in disk_names(backup).filter(|name| !is_fixed && !is_own(name)) {
         if claims.names.contains_key(&name)
             || volumes.get(&name).is_some_and(|volume| volume.backup.is_some())
         {
