@@ -214,9 +214,4 @@ impl Node {
     pub fn is_denied_lease(&self) -> bool {
         self.status.fence.as_ref().is_some_and(Fence::denies_lease)
     }
-
-    /// Whether its host can't run VMs, as with a read-only system disk.
-    pub fn is_unfit(&self) -> bool {
-        !self.status.facts.problem.is_empty()
-    }
 }

@@ -16,7 +16,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::name::Name;
-use crate::network::probe::defects;
+use crate::network::probe::{defects, is_second_choice};
 use crate::node::{Node, NodeRole};
 use crate::rejection::Rejection;
 use crate::time::Timestamp;
@@ -219,7 +219,7 @@ const FRESH: Duration = Duration::from_millis(1250);
 pub const STEADY: Duration = Duration::from_secs(10);
 
 /// Chooses a new primary if there is none, or if its lease has expired. Nodes with the fewest defects come first,
-/// then stable ones, then those that can run VMs. Then come nodes that are not the Raft leader, so that the death of one host ends only one of
+/// then stable ones, then those whose hosts and FRRouting work. Then come nodes that are not the Raft leader, so that the death of one host ends only one of
 /// the two roles. The last criterion is the name.
 pub fn choose(world: &World, candidates: &[Candidate]) -> Option<Name> {
     let fit = |candidate: &&Candidate| {
@@ -228,7 +228,7 @@ pub fn choose(world: &World, candidates: &[Candidate]) -> Option<Name> {
     };
     let best = candidates.iter().filter(fit).min_by_key(|c| {
         let node = &world.nodes[&c.node];
-        (defects(world, node).len(), c.unbroken < STEADY, node.is_unfit(), c.leads, c.node.clone())
+        (defects(world, node).len(), c.unbroken < STEADY, is_second_choice(node), c.leads, c.node.clone())
     });
     best.map(|candidate| candidate.node.clone())
 }

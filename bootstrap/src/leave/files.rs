@@ -26,7 +26,7 @@ const STATE: [&str; 8] = [
     "last-quorum",
 ];
 /// What `pvcd` and its guard keep until the next boot.
-const RUN: [&str; 4] = ["guard.sock", "guard.lock", "guard.armed", "network"];
+const RUN: [&str; 5] = ["guard.sock", "guard.lock", "guard.armed", "network", "floating-address"];
 /// What `init` and `join` write, and `pvcd` renews. The certificate goes last: with it, the other steps recognise
 /// their files.
 const IDENTITY: [&str; 12] = [

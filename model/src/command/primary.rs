@@ -6,7 +6,7 @@ use super::draft::Draft;
 use crate::change::{Changes, Collection};
 use crate::context::Context;
 use crate::name::Name;
-use crate::network::probe::{Probe, defects, describe};
+use crate::network::probe::{Probe, defects, describe, is_second_choice};
 use crate::primary::{Primary, PrimaryPhase, obstacle};
 use crate::rejection::Rejection;
 use crate::world::World;
@@ -194,7 +194,7 @@ fn any_other(world: &World, old: &Primary) -> Result<Name, Rejection> {
     let others = world.nodes.values().filter(|node| node.meta.name != old.node);
     let fit = others
         .filter(|node| obstacle(world, node).is_none())
-        .min_by_key(|node| (defects(world, node).len(), node.is_unfit()));
+        .min_by_key(|node| (defects(world, node).len(), is_second_choice(node)));
     fit.map(|node| node.meta.name.clone()).ok_or_else(|| {
         let detail = "no other voting coordinator is reachable";
         let help = "join one, or bring one back: pvc node list";

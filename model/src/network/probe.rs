@@ -43,14 +43,13 @@ pub const NFT_FAILED: &str = "nftables: ";
 
 impl Probe {
     /// Those that a good primary passes.
-    const OF_PRIMARY: [Probe; 8] = [
+    const OF_PRIMARY: [Probe; 7] = [
         Probe::Floating,
         Probe::Uplink,
         Probe::Services,
         Probe::Tunnel,
         Probe::Forwarding,
         Probe::Input,
-        Probe::Frr,
         Probe::Firewall,
     ];
 
@@ -101,6 +100,12 @@ pub(crate) fn cuts_guests_off(world: &World, node: &Node) -> bool {
         || fails(Probe::Frr) && world.networks.values().any(|network| network.managed().is_some())
 }
 
+/// Whether others are preferred as the next primary. It is no reason for a hand-over: without zebra, the old primary would go on
+/// announcing its gateways.
+pub(crate) fn is_second_choice(node: &Node) -> bool {
+    Probe::Frr.problem(node).is_some() || !node.status.facts.problem.is_empty()
+}
+
 /// The failed probes that make this node a bad primary.
 pub fn defects(world: &World, node: &Node) -> BTreeSet<Probe> {
     let has_failed = |probe: &Probe| match probe {
@@ -140,12 +145,12 @@ pub fn describe<'a>(node: &Node, defects: impl IntoIterator<Item = &'a Probe>) -
     Vec::from_iter(defects.into_iter().map(problem)).join("; ")
 }
 
-/// What the primary fails to provide. Another firewall does not count: its effect is inferred from rules, not measured. FRRouting
-/// and nftables may go on with what they had.
+/// What the primary fails to provide. Another firewall does not count: its effect is inferred from rules, not measured.
+/// nftables may go on with the tables that it had.
 pub fn primary_outage(world: &World) -> Option<String> {
     let node = world.nodes.get(&world.primary()?.node)?;
     let mut failed = defects(world, node);
-    failed.retain(|probe| !matches!(probe, Probe::Forwarding | Probe::Input | Probe::Frr | Probe::Firewall));
+    failed.retain(|probe| !matches!(probe, Probe::Forwarding | Probe::Input | Probe::Firewall));
     (!failed.is_empty())
         .then(|| format!("the primary {} can't serve: {}", node.meta.name, describe(node, &failed)))
 }

@@ -238,7 +238,7 @@ impl Firewall {
 }
 
 fn deaf(error: std::io::Error) -> Blocked {
-    Blocked::new(format!("can't watch nftables for changes: {error}"))
+    Blocked::new(format!("{NFT_FAILED}can't watch it for changes: {error}"))
 }
 
 struct Change {
@@ -296,8 +296,9 @@ impl Reconciler for Firewall {
         let ways = ways::table(plan);
         self.rules.update(&plan.networks);
         let internal = networks::internal(&self.site, &devices).await;
-        let internal = internal
-            .map_err(|error| Blocked::new(format!("the host's own networks can't be read: {error}")))?;
+        let internal = internal.map_err(|error| {
+            Blocked::new(format!("{NFT_FAILED}the host's own networks can't be read: {error}"))
+        })?;
         let foreign_bridges = networks::foreign_bridges(plan, &devices);
         // Only guests that look like this host are kept from them.
         let storage = if translation::has_nat(plan) { storage_servers() } else { Vec::new() };

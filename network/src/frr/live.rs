@@ -12,6 +12,7 @@ use super::vty::{Vty, VtyError};
 
 /// The daemons that are always needed.
 const NEEDED: [&str; 2] = ["bgpd", "bfdd"];
+const ZEBRA: &str = "zebra";
 
 /// The wanted configuration of the daemons.
 pub(super) struct Wanted {
@@ -44,11 +45,16 @@ pub(super) struct Peculiar {
 impl Live {
     pub(super) async fn open(run_dir: &Path) -> Result<Live, VtyError> {
         let mut daemons = BTreeMap::new();
-        // zebra gets none of PVC's lines, but without it the kernel learns no new place of a guest.
-        for daemon in NEEDED.into_iter().chain(["zebra"]) {
+        for daemon in NEEDED {
             daemons.insert(daemon.to_owned(), Vty::open(run_dir, daemon).await?);
         }
-        for name in sockets(run_dir) {
+        // Without it, the kernel learns no new place of a guest. The others still get their configuration.
+        let mut problems = Vec::new();
+        match Vty::open(run_dir, ZEBRA).await {
+            Ok(vty) => drop(daemons.insert(ZEBRA.to_owned(), vty)),
+            Err(error) => problems.push(super::help(&error)),
+        }
+        for name in sockets(run_dir).into_iter().filter(|name| name != ZEBRA) {
             // The socket may be left over from a daemon that no longer runs.
             if !daemons.contains_key(&name)
                 && let Ok(vty) = Vty::open(run_dir, &name).await
@@ -56,13 +62,8 @@ impl Live {
                 daemons.insert(name, vty);
             }
         }
-        let mut live = Live {
-            daemons,
-            running: BTreeMap::new(),
-            ordered: BTreeMap::new(),
-            done: vec![],
-            problems: vec![],
-        };
+        let mut live =
+            Live { daemons, running: BTreeMap::new(), ordered: BTreeMap::new(), done: vec![], problems };
         live.look().await?;
         Ok(live)
     }

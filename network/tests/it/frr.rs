@@ -138,10 +138,13 @@ fn frrouting_is_told_what_differs_and_keeps_what_is_others() {
         fs::remove_dir(&draft).expect("a directory");
         part.reconcile(&plan).await.expect("it can be done");
 
-        let (zebra, away) = (dir.path().join("zebra.vty"), dir.path().join("away"));
+        let zebra = dir.path().join("zebra.vty");
+        let away = dir.path().join("away");
         fs::rename(&zebra, &away).expect("its socket");
+        plan.networks = vec![managed(9, &["10.0.11.1/24"])];
         let reason = part.reconcile(&plan).await.expect_err("zebra is needed").reason;
         assert!(reason.contains("zebra does not run"), "{reason}");
+        assert!(running(&mut vty).iter().any(|line| line.contains("10.0.11.0/24")), "bgpd is configured");
         fs::rename(&away, &zebra).expect("its socket");
 
         // Users' own settings are added, and removed again.

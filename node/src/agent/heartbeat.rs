@@ -30,8 +30,8 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
 /// reaches the leader.
 pub const ANSWER_SOON: Duration = Duration::from_millis(300);
 
-/// The leader is told when the lease has not covered the view for this long. A new stream takes less.
-const ASSIGNMENTS_PATIENCE: Duration = Duration::from_secs(5);
+/// Heartbeats report it when the lease has not covered the view for this long. A new stream takes less.
+const ASSIGNMENTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The host's load and the health of its store. Reading them must not block.
 pub trait LoadSource: Send + Sync + 'static {
@@ -150,7 +150,7 @@ impl Heartbeats {
         if !self.lease.is_valid() || self.lease.covers(payload.view_revision) {
             *last_in_step = Instant::now();
         }
-        payload.lacks_assignments = last_in_step.elapsed() >= ASSIGNMENTS_PATIENCE;
+        payload.lacks_assignments = last_in_step.elapsed() >= ASSIGNMENTS_TIMEOUT;
     }
 
     fn heartbeat(&self, sequence: u64) -> Heartbeat {

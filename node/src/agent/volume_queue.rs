@@ -106,7 +106,8 @@ impl Agent {
         if due.is_empty() || !self.deps.lease.covers(view.revision) {
             return;
         }
-        let (view, pools) = (view.clone(), self.deps.pools.now());
+        let view = view.clone();
+        let pools = self.deps.pools.now();
         for volume in due {
             let uid = volume.meta.uid;
             if self.volumes_busy.contains_key(&uid) {
