@@ -128,11 +128,14 @@ def parse_arguments() -> argparse.Namespace:
 
 def main() -> int:
     options = parse_arguments()
+    # Where CI is set, cargo does not compile incrementally by default, and so would not reuse an incremental build.
+    built_incrementally = "CI" not in os.environ and "CARGO_INCREMENTAL" not in os.environ
+    with_same_build = ["env", "CARGO_INCREMENTAL=1"] if built_incrementally else []
     # A skipped test must not count as passed. With this, it fails.
     os.environ["CI"] = "true"
-    tests = rust_tests(options.nextest) + python_tests(options.pytest)
+    tests = rust_tests([*with_same_build, *options.nextest]) + python_tests(options.pytest)
     # K has selected the target, and must not select among its tests.
-    tests += [Test(f"make {target}", ["make", target, "K="]) for target in options.target]
+    tests += [Test(f"make {target}", [*with_same_build, "make", target, "K="]) for target in options.target]
     records = read_records(options.results, tests)
     selected = [test for test in tests if any(word in test.name for word in options.words or [""])]
     if not selected:
