@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pvc_model::network::host::{GatewayRole, HostPlan};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -74,10 +75,15 @@ impl ReconcileLoops {
 
     /// Starts to run a part. `wake` signals that something it manages has changed.
     pub fn add(&mut self, part: Box<dyn Reconciler>, wake: Arc<Notify>) {
+        self.add_on(part, wake, &Handle::current());
+    }
+
+    /// The same, on another runtime.
+    pub fn add_on(&mut self, part: Box<dyn Reconciler>, wake: Arc<Notify>, runtime: &Handle) {
         let name = part.name();
         self.health.send_modify(|health| drop(health.parts.insert(name, PartHealth::default())));
         let reconciling = ReconcileLoop { part, wake, plan: self.plan.clone(), health: self.health.clone() };
-        self.tasks.push(tokio::spawn(reconciling.run()));
+        self.tasks.push(runtime.spawn(reconciling.run()));
     }
 
     pub fn health(&self) -> watch::Receiver<Health> {

@@ -270,8 +270,12 @@ def test_a_frozen_libvirtd(start_cluster):
     assert running_on("db") == "hv1" and "lastRestart" not in status("db")
 
 
+def hosts_with(hosts, address):
+    return [host for host in hosts.daemons() if f"{address}/" in hosts.local(f"exec {host} ip -o address")]
+
+
 def floating_host(hosts):
-    return next((host for host in hosts.daemons() if ".0.9/" in hosts.local(f"exec {host} ip -o address")), None)
+    return next(iter(hosts_with(hosts, ".0.9")), None)
 
 
 def test_the_primary_keeps_its_address_while_its_libvirtd_is_frozen(start_cluster):
@@ -308,6 +312,28 @@ def test_a_coordinator_with_a_read_only_system_disk_can_carry_the_floating_addre
     hosts.local(f"exec {host} mount -o rbind,ro /var/lib/pvc /var/lib/pvc")
     pvc(f"node primary {host}")
     wait_for("its address", lambda: floating_host(hosts) == host, within=10)
+
+
+def test_a_primary_whose_system_disk_hangs_gives_up_its_addresses(start_cluster, request, tmp_path):
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    command("mkfs.ext4", "-q", tmp_path / "disk.img", "100M")
+    command("mount", "-o", "loop", tmp_path / "disk.img", disk)
+    request.addfinalizer(lambda: command("umount", "--lazy", disk))
+    hosts = start_cluster()
+    host = max(set(hosts.daemons()) - {pvc("status")["leader"]})
+    hosts.local(f"exec {host} mount -m --bind {disk} /var/lib/pvc/network")
+    pvc("network add 1 -d lan --domain lan.test --subnet 10.1.0.0/24 --gateway 10.1.0.1")
+    pvc(f"node primary {host}")
+    wait_for("the gateway", lambda: hosts_with(hosts, "10.1.0.1") == [host] and floating_host(hosts) == host)
+
+    command("fsfreeze", "--freeze", disk)
+    request.addfinalizer(lambda: command("fsfreeze", "--unfreeze", disk))
+    # DNS stores the new zone's serial, and DHCP the new prefix.
+    pvc("network add 2 -d db --domain db.test --subnet6 fd00:2::/64 --gateway6 fd00:2::1")
+    successor = wait_for("another primary", lambda: set(hosts_with(hosts, ".0.9")) - {host}, within=120, every=1).pop()
+    assert hosts_with(hosts, ".0.9") == [successor]
+    wait_for("one gateway", lambda: hosts_with(hosts, "10.1.0.1") == [successor], within=10)
 
 
 def test_a_primary_without_firewall_rules_has_no_gateways(start_cluster):

@@ -165,7 +165,8 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
     let (seen, role_view) = watch::channel(Arc::default());
     let (requests, request) = watch::channel(RoleRequest::default());
     let core = part.as_ref().map(|part| part.shared().core.clone());
-    let networks = networks::start(&config, link.clone(), lease.clone(), role_view.clone(), core).await?;
+    let networks =
+        networks::start(&config, link.clone(), lease.clone(), role_view.clone(), core, &threads).await?;
     layout::complete_kept();
     let host = HostCalls::new(host_service::Deps {
         meter: Default::default(),
@@ -236,7 +237,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
     let floating =
         serve::floating(floating, config.listen, tls.clone(), router, threads.clone(), stop.clone());
     let floating = tokio::spawn(floating);
-    let keeper = tokio::spawn(keeper.run());
+    let keeper = threads.primary.spawn(keeper.run());
     if let Some(part) = &part {
         part.begin(&config, &cluster, &stop).await?;
     }

@@ -19,10 +19,11 @@ use pvc_network::frr::Frr;
 use pvc_network::gateway::Gateway;
 use pvc_network::links::Links;
 use pvc_network::reconcile::{Health, ReconcileLoops};
-use pvc_network::{Reconciler, Site, Wake};
+use pvc_network::{Site, Wake};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+use super::threads::Threads;
 use crate::agent::SharedView;
 use crate::agent::lease::Lease;
 use crate::agent::link::CoordinatorLink;
@@ -81,6 +82,7 @@ pub(super) async fn start(
     lease: Lease,
     view: SharedView,
     coordinator: Option<Coordinator>,
+    threads: &Threads,
 ) -> anyhow::Result<Networks> {
     let site = site(config).await?;
     let cluster = uuid::Uuid::parse_str(&config.cluster_id).map_or(0, |id| id.as_u128());
@@ -89,23 +91,15 @@ pub(super) async fn start(
     let (stop, stopping) = watch::channel(false);
     let deps = network::Deps { me: me.clone(), cluster, lease: lease.clone(), view: view.clone(), stopping };
     let (plan, planning) = network::planner(deps);
-    tasks.spawn(async move { drop(planning.await) });
+    tasks.spawn_on(planning, &threads.primary);
     let mut loops = ReconcileLoops::new(plan.clone());
     let (links, rules) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (gateway, idle) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let gateway = Arc::new(Notify::new());
     let (dhcp, events) = Dhcp::new(&site);
     let firewall = Firewall::new(site.clone());
     let gateways = Gateway::behind_firewall(site.clone(), firewall.has_rules());
     tasks.spawn(hear_table(firewall.has_rules(), gateway.clone()));
     let mut outside = gateways.outside();
-    let each: [(Box<dyn Reconciler>, &Arc<Notify>); 6] = [
-        (Box::new(Links::new(site.clone())), &links),
-        (Box::new(gateways), &gateway),
-        (Box::new(firewall), &rules),
-        (Box::new(Frr::new(site.clone())), &idle),
-        (Box::new(dhcp), &idle),
-        (Box::new(Dns::new(&site, Ports::default())), &idle),
-    ];
     let (found, obstacles) = watch::channel(network::Obstacles::new());
     let (readdressed, (own, addresses)) = (Arc::new(Notify::new()), watch::channel(None));
     let floating = super::floating_record(config);
@@ -121,9 +115,12 @@ pub(super) async fn start(
         };
         tasks.spawn(probes.run(publish));
         tasks.spawn(network::find_obstacles(me.clone(), plan.clone(), found));
-        for (part, wake) in each {
-            loops.add(part, Arc::clone(wake));
-        }
+        loops.add(Box::new(Links::new(site.clone())), links.clone());
+        loops.add_on(Box::new(gateways), gateway.clone(), &threads.primary);
+        loops.add(Box::new(firewall), rules.clone());
+        loops.add_on(Box::new(Frr::new(site.clone())), Arc::default(), &threads.frr);
+        loops.add_on(Box::new(dhcp), Arc::default(), &threads.dhcp);
+        loops.add_on(Box::new(Dns::new(&site, Ports::default())), Arc::default(), &threads.dns);
         tasks.spawn(hear_devices([links, gateway, readdressed]));
         tasks.spawn(hear_rules(rules));
     } else {

@@ -22,6 +22,12 @@ pub struct Threads {
     pub api: Handle,
     /// TLS handshakes, which show what a connection is for.
     pub listener: Handle,
+    /// What adds and removes the primary's addresses. Nothing here may wait for a disk.
+    pub primary: Handle,
+    /// These three write files, and stand still while the system disk hangs.
+    pub frr: Handle,
+    pub dhcp: Handle,
+    pub dns: Handle,
     _runtimes: Arc<Runtimes>,
 }
 
@@ -48,9 +54,19 @@ impl Threads {
             io::Result::Ok(handle)
         };
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-        let api = start("api", cores.clamp(2, API_THREADS_MAX))?;
-        let (raft, decisions, listener) = (start("raft", 1)?, start("decisions", 1)?, start("listener", 1)?);
-        Ok(Threads { main, raft, decisions, api, listener, _runtimes: Arc::new(runtimes) })
+        Ok(Threads {
+            api: start("api", cores.clamp(2, API_THREADS_MAX))?,
+            raft: start("raft", 1)?,
+            decisions: start("decisions", 1)?,
+            listener: start("listener", 1)?,
+            // The plan of many networks must not delay the removal of the floating address.
+            primary: start("primary", 2)?,
+            frr: start("frr", 1)?,
+            dhcp: start("dhcp", 1)?,
+            dns: start("dns", 1)?,
+            main,
+            _runtimes: Arc::new(runtimes),
+        })
     }
 
     /// The runtimes that serve connections.

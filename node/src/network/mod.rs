@@ -24,7 +24,6 @@ use pvc_model::network::host::{GatewayRole, HostPlan};
 use pvc_model::node::NetworkHealth;
 use pvc_network::reconcile::Health;
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use crate::agent::SharedView;
@@ -58,10 +57,10 @@ pub struct Deps {
 /// The newest plan. None before the node has got its first view.
 pub type SharedPlan = watch::Receiver<Option<Arc<HostPlan>>>;
 
-/// Makes a new plan whenever something relevant changes, as long as the task runs.
-pub fn planner(deps: Deps) -> (SharedPlan, JoinHandle<()>) {
+/// Makes a new plan whenever something relevant changes, as long as the future runs.
+pub fn planner(deps: Deps) -> (SharedPlan, impl Future<Output = ()>) {
     let (plans, plan) = watch::channel(None);
-    (plan, tokio::spawn(make_plans(deps, plans)))
+    (plan, make_plans(deps, plans))
 }
 
 async fn make_plans(mut deps: Deps, plans: watch::Sender<Option<Arc<HostPlan>>>) {

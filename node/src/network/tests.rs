@@ -79,7 +79,9 @@ fn lab() -> Lab {
     let (views, view) = watch::channel(Arc::default());
     let lease = Lease::default();
     let (stop, stopping) = watch::channel(false);
-    let (plan, _) = planner(Deps { me: name("hv1"), cluster: 1, lease: lease.clone(), view, stopping });
+    let (plan, planning) =
+        planner(Deps { me: name("hv1"), cluster: 1, lease: lease.clone(), view, stopping });
+    tokio::spawn(planning);
     Lab { lease, views, plan, stop }
 }
 
