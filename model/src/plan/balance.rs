@@ -4,6 +4,7 @@
 //! A plan contains all steps that are worthwhile. The next plan is therefore empty, and VMs do not move back
 //! and forth.
 
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -68,12 +69,12 @@ pub fn balance(world: &World, tired: &BTreeSet<Name>) -> Vec<Step> {
             table.send(vm, to);
         }
     }
-    let movable = |room: &Room<'_>| {
-        let vms = world.vms_placed_on(room.name).map(AsRef::as_ref);
-        vms.filter(|vm| may_move(world, vm) && !tired.contains(&vm.meta.name)).collect()
+    let candidates = |room: &Room<'_>| {
+        let rested = world.vms_placed_on(room.name).filter(|vm| !tired.contains(&vm.meta.name));
+        rested.map(|vm| Candidate { vm, may_move: OnceCell::new() }).collect()
     };
-    let movable = table.rooms.iter().map(movable).collect();
-    let mut plan = Balancing { world, table, movable, steps: Vec::new() };
+    let candidates = table.rooms.iter().map(candidates).collect();
+    let mut plan = Balancing { world, table, candidates, steps: Vec::new() };
     loop {
         let before = plan.steps.len();
         if !world.rules.is_empty() {
@@ -111,19 +112,32 @@ pub(super) fn is_settled(world: &World, vm: &Vm) -> bool {
     heard && runs && vm.should_run() && why_pinned(world, vm).is_none() && is_free()
 }
 
+/// [`may_move`] is costly, so it is asked only for a VM whose move would be worthwhile, and once.
+#[derive(Clone)]
+struct Candidate<'w> {
+    vm: &'w Vm,
+    may_move: OnceCell<bool>,
+}
+
+impl Candidate<'_> {
+    fn may_move(&self, world: &World) -> bool {
+        *self.may_move.get_or_init(|| may_move(world, self.vm))
+    }
+}
+
 /// Nodes are indexes into the table.
 struct Balancing<'w> {
     world: &'w World,
     table: Table<'w>,
     /// By node.
-    movable: Vec<Vec<&'w Vm>>,
+    candidates: Vec<Vec<Candidate<'w>>>,
     steps: Vec<Step>,
 }
 
 impl<'w> Balancing<'w> {
     fn add(&mut self, vm: &'w Vm, from: usize, to: usize, gain: Gain) {
-        self.movable[from].retain(|other| other.uid() != vm.uid());
-        self.movable[to].push(vm);
+        self.candidates[from].retain(|other| other.vm.uid() != vm.uid());
+        self.candidates[to].push(Candidate { vm, may_move: OnceCell::from(true) });
         let (from, to) = (self.table.rooms[from].name.clone(), self.table.rooms[to].name.clone());
         self.table.send(vm, &to);
         self.steps.push(Step { vm: vm.meta.name.clone(), from, to, gain });
@@ -144,13 +158,15 @@ impl<'w> Balancing<'w> {
 
     /// Moves each VM that breaks rules to a node where it breaks fewer.
     fn repair_rules(&mut self) {
-        let by_node = self.movable.iter().enumerate();
-        let mut vms: Vec<_> = by_node.flat_map(|(from, vms)| vms.iter().map(move |vm| (*vm, from))).collect();
-        vms.sort_by_key(|(vm, _)| &vm.meta.name);
-        for (vm, from) in vms {
+        let by_node = self.candidates.iter().enumerate();
+        let mut all: Vec<_> =
+            by_node.flat_map(|(from, there)| there.iter().map(move |one| (one.clone(), from))).collect();
+        all.sort_by_key(|(candidate, _)| &candidate.vm.meta.name);
+        for (candidate, from) in all {
+            let vm = candidate.vm;
             let (table, guest) = (&self.table, self.table.guest(vm));
             let now = table.broken(&guest, from);
-            if now == (0, 0) {
+            if now == (0, 0) || !candidate.may_move(self.world) {
                 continue;
             }
             // Must rules that the VM breaks now may stay broken for a while, but it may not break others.
@@ -194,7 +210,8 @@ impl<'w> Balancing<'w> {
     fn best_move(&self, from: usize, to: usize) -> Option<(&'w Vm, Gain)> {
         let table = &self.table;
         let mut best: Option<(u64, &Vm, Gain)> = None;
-        for vm in &self.movable[from] {
+        for candidate in &self.candidates[from] {
+            let vm = candidate.vm;
             if vm.spec.home.as_ref() == Some(table.rooms[from].name) || vm.migrated_from.is_some() {
                 continue;
             }
@@ -208,6 +225,9 @@ impl<'w> Balancing<'w> {
             else {
                 continue;
             };
+            if !candidate.may_move(self.world) {
+                continue;
+            }
             let guest = table.guest(vm);
             if !self.is_unsuitable(vm, to)
                 && table.obstacle_in(&guest, to).is_none()
