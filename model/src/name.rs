@@ -38,6 +38,13 @@ impl Name {
         name
     }
 
+    /// "db-restored" for "db". The name is shortened if the whole would be too long.
+    pub fn restored(&self) -> Name {
+        const SUFFIX: &str = "-restored";
+        let stem = &self.0[..self.0.len().min(NAME_LENGTH_MAX - SUFFIX.len())];
+        Name(ecow::eco_format!("{}{SUFFIX}", stem.trim_end_matches('.')))
+    }
+
     /// "db-old" for "DB_old". A valid name stays. None: the text has no letter or digit of ASCII.
     pub fn resembling(text: &str) -> Option<Name> {
         let short = text.chars().take(NAME_LENGTH_MAX).collect::<String>().to_ascii_lowercase();
@@ -168,6 +175,18 @@ mod tests {
     fn names_that_are_taken() {
         for text in ["a", "web1", "1a", "a-b", "node-unreachable.hv2", &"a".repeat(63)] {
             assert_eq!(text.parse::<Name>().map(|n| n.to_string()), Ok(text.to_string()));
+        }
+    }
+
+    #[test]
+    fn every_name_has_a_valid_one_for_its_restored_object() {
+        let stem = "a".repeat(53);
+        for (name, restored) in [
+            ("db".to_owned(), "db-restored".to_owned()),
+            (format!("{stem}bcdefghijk"), format!("{stem}b-restored")),
+            (format!("{stem}.example"), format!("{stem}-restored")),
+        ] {
+            assert_eq!(name.parse::<Name>().map(|name| name.restored()), restored.parse());
         }
     }
 

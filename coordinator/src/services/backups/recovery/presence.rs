@@ -60,8 +60,7 @@ pub(super) fn name_here(world: &World, item: &Item) -> Name {
             && ![item.uid, world.present_uid(item.uid)].contains(&namesake.meta.uid)
             && !came_from_its_backup(world, item, &namesake.meta)
     });
-    let other = format!("{}-restored", item.name).parse::<Name>().ok();
-    other.filter(|_| is_image && is_taken).unwrap_or_else(|| item.name.clone())
+    if is_image && is_taken { item.name.restored() } else { item.name.clone() }
 }
 
 /// The item's notes, and one on [`name_here`].

@@ -52,7 +52,8 @@ pub(super) async fn add(
         let namesakes = by_name.get(volume.meta.name.as_str()).map_or(&[][..], Vec::as_slice);
         let mut found = item(planner, volume, own, namesakes).await?;
         if claims.displaced.contains(&volume.meta.uid) && claims.names.contains_key(&found.item.name) {
-            rename(&mut found.item);
+            found.item.notes.push(format!("a newer volume has its name, {}", found.item.name));
+            found.item.name = found.item.name.restored();
         }
         contents.volumes.push(found);
     }
@@ -77,14 +78,6 @@ pub(super) async fn add(
     }
     vms.iter_mut().for_each(|vm| connect(planner, vm, &claims, &by_name));
     Ok(())
-}
-
-/// With a name that is too long for this, its restore fails.
-fn rename(item: &mut Item) {
-    if let Ok(name) = format!("{}-restored", item.name).parse() {
-        item.notes.push(format!("a newer volume has its name, {}", item.name));
-        item.name = name;
-    }
 }
 
 /// The volumes of VMs that are not restored, and the remains of tasks.
