@@ -15,7 +15,7 @@ packages=(
   systemd systemd-sysv dbus udev iproute2 iputils-ping procps kmod ca-certificates socat
   libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils ipmitool openipmi
   frr nftables conntrack dnsmasq-base pdns-server pdns-backend-remote bubblewrap bzip2 curl xz-utils zstd
-  bind9-dnsutils udhcpc isc-dhcp-client
+  bind9-dnsutils iputils-arping udhcpc isc-dhcp-client
   python3-grpcio python3-protobuf python3-pytest python3-pytest-timeout
 )
 

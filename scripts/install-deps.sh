@@ -11,8 +11,8 @@
 #   phases  to measure the phases of `make test`
 #
 # Prints what it will install first. Runs as root or uses sudo. Downloads nothing if nothing is missing. If it installs
-# FRRouting, PowerDNS, Prometheus or nginx, it neither starts nor enables their services. It does not change services that are already
-# installed.
+# FRRouting, PowerDNS, Prometheus, nginx or etcd, it neither starts nor enables their services. It does not change services that are
+# already installed.
 set -euo pipefail
 
 build=(gcc libc6-dev pkg-config libssl-dev libvirt-dev make)
@@ -20,7 +20,7 @@ run=(libvirt-daemon libvirt-daemon-driver-qemu libvirt-daemon-system libvirt-cli
   iproute2 nftables conntrack iputils-ping util-linux socat ca-certificates ipmitool openipmi procps
   frr dnsmasq-base pdns-server pdns-backend-remote bubblewrap bzip2 curl jq tzdata xz-utils zstd)
 test=(python3 python3-grpcio python3-protobuf protobuf-compiler protobuf-compiler-grpc libprotobuf-dev openssl
-  bind9-dnsutils udhcpc isc-dhcp-client mmdebstrap systemd-container ovmf swtpm swtpm-tools
+  bind9-dnsutils iputils-arping udhcpc isc-dhcp-client mmdebstrap systemd-container ovmf swtpm swtpm-tools
   debhelper dh-python fakeroot apt-utils gpg gpg-agent libarchive-tools python3-yaml python3-pyflakes mypy chromium
   git openssh-client python3-venv python3-pytest python3-pytest-timeout restic shellcheck python3-cryptography python3-zstandard
   ansible-core zip)
@@ -28,12 +28,12 @@ phases=(time)
 ceph=(ceph-mon ceph-mgr ceph-osd ceph-common qemu-block-extra)
 manual=(mkdocs)
 bench=(zookeeper etcd-server)
-outside=(prometheus python3-aiosmtpd nginx-light)
+outside=(prometheus python3-aiosmtpd nginx)
 files=(bindfs guestfish)
 compgen -G '/boot/vmlinuz*' >/dev/null || files+=(linux-image-cloud-amd64)
 # Packages whose services would take over the machine's own routes and ports. Local clusters and tests run these
 # programs themselves.
-silent=(frr pdns-server prometheus nginx-light)
+silent=(frr pdns-server prometheus nginx etcd-server)
 
 # Debian 12 and 13 have only older ones.
 need_node() {
@@ -116,20 +116,30 @@ case " ${missing[*]} " in
     ;;
 esac
 
+has_unit() { systemctl list-unit-files "$1" >/dev/null 2>&1; }
 quiet=()
 for package in "${silent[@]}"; do
-  case " ${missing[*]} " in *" $package "*) quiet+=("${package%-*}.service") ;; esac
+  unit=${package%-server}.service
+  if [[ " ${missing[*]} " = *" $package "* ]] && ! has_unit "$unit"; then quiet+=("$unit"); fi
 done
+
+# Also after a failure: the next run would find these packages installed.
+finish() {
+  [ -z "$policy" ] || "${as_root[@]}" rm -f "$policy"
+  for unit in "${quiet[@]}"; do
+    if has_unit "$unit"; then
+      echo "install-deps: not started and not enabled: $unit"
+      "${as_root[@]}" systemctl --quiet disable "$unit"
+    fi
+  done
+}
+policy=
+trap finish EXIT
 # Debian's packages call this program to ask whether they may start a service. 101 means no, 0 means yes.
-policy=/usr/sbin/policy-rc.d
-if [ ${#quiet[@]} -gt 0 ] && [ ! -e $policy ]; then
-  trap '"${as_root[@]}" rm -f $policy' EXIT
+if [ ${#quiet[@]} -gt 0 ] && [ ! -e /usr/sbin/policy-rc.d ]; then
+  policy=/usr/sbin/policy-rc.d
   names_of=$(printf '%s|%s|' "${quiet[@]%.service}" "${quiet[@]}")
   printf '#!/bin/sh\nfor word; do case $word in %s) exit 101 ;; esac; done\n' "${names_of%|}" |
     "${as_root[@]}" install -m 755 /dev/stdin $policy
 fi
 apt install -y --no-install-recommends "${options[@]}" "${names[@]}"
-if [ ${#quiet[@]} -gt 0 ] && command -v systemctl >/dev/null; then
-  echo "install-deps: not started and not enabled: ${quiet[*]}"
-  "${as_root[@]}" systemctl --quiet disable "${quiet[@]}"
-fi

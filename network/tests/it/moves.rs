@@ -69,7 +69,7 @@ impl Mover {
         self.attach(lab, to, true);
         self.alive(to);
         if matches!(manner, Manner::Speaks) {
-            let _ = self.netns.run("arping", &["-U", "-c1", "-w1", "-I", "inner", "10.0.7.77"]);
+            self.netns.run("arping", &["-U", "-c1", "-w1", "-I", "inner", "10.0.7.77"]).expect("a frame");
         }
         lab.hosts[self.hosts[from]].tell(|plan| plan.ports.clear());
         let mut here = port("mover", Attachment::Network(vni(7)));
