@@ -12,6 +12,8 @@ AS_ROOT := $(if $(filter 0,$(shell id -u)),,sudo)
 AS_USER := scripts/as-user.sh
 # Tests that run as root would leave its files in the checkout.
 export PYTHONDONTWRITEBYTECODE := 1
+# A user's PATH lacks programs that tests run, such as dnsmasq.
+export PATH := $(PATH):/usr/sbin:/sbin
 
 .PHONY: help
 help:
@@ -87,7 +89,7 @@ deb:
 	$(MAKE) release
 	$(AS_USER) scripts/build-webui.sh $(RELEASE_DIR)
 	$(AS_USER) mkdir -p $(DEBS)
-	rm -f $(DEBS)/*.deb
+	rm -f $(TARGET)/packages/*.deb
 	$(AS_USER) fakeroot debian/rules clean binary PROGRAMS=$(RELEASE_DIR) DEBS=$(DEBS)
 	@ls $(DEBS)/*.deb
 
@@ -161,9 +163,12 @@ nextest = $(NEXTEST) run --locked --workspace --profile $(1) $(if $(K),--no-test
 	$(if $(2),--config 'target."cfg(unix)".runner = "$(strip $(2))"')
 # Cargo runs as the user, and tests that create hosts as root.
 SUDO_RUNNER := $(if $(AS_ROOT)$(SUDO_UID),sudo -E)
+# nextest's progress bar would erase sudo's prompt.
+ASK_PASSWORD := $(if $(SUDO_RUNNER),$(AS_USER) sudo true;)
 # The store's tests need a real fsync, and Debian 13 has /tmp in memory.
 ON_DISK := $(SUDO_RUNNER) env TMPDIR=/var/tmp
-PYTEST := $(NO_JOBS) $(if $(AS_ROOT),sudo -E env "PATH=$(PATH):/usr/sbin:/sbin") $(PYTHON) -m pytest
+# With the user's HOME, Chromium would create root's files there.
+PYTEST := $(NO_JOBS) $(if $(AS_ROOT),sudo -E env HOME=/root "PATH=$(PATH)") $(PYTHON) -m pytest
 SERIAL_MAKE := $(NO_JOBS) $(MAKE)
 PHASES := $(TARGET)/phases.txt
 JUNIT := $(TARGET)/pytest.xml $(TARGET)/pytest-hosts.xml $(patsubst %,target/nextest/%/junit.xml,pure system timing)
@@ -222,7 +227,7 @@ test-computing-lane: phase-build phase-webui
 test-waiting-lane: phase-webui
 	@status=0; \
 	$(call pytest,pytest-hosts,hosts) || status=1; \
-	$(call phase,system) $(call nextest,system,$(SUDO_RUNNER)) || status=1; \
+	$(ASK_PASSWORD) $(call phase,system) $(call nextest,system,$(SUDO_RUNNER)) || status=1; \
 	$(call phase,timing) $(call nextest,timing,$(ON_DISK)) || status=1; \
 	exit $$status
 

@@ -190,6 +190,13 @@ mod tests {
         let dir = ClusterDir::new(&root.path().join("state"), "local".parse().unwrap()).unwrap();
         let state = ClusterState::new("local".parse().unwrap(), 0, 3, 3, "/x".into());
         dir.save(&state).unwrap();
+        let ca = pvc_identity::Ca::create("id", jiff::Timestamp::now()).unwrap();
+        let key = pvc_identity::KeyPair::generate().unwrap();
+        let leaf = pvc_identity::LeafSpec::new(pvc_identity::Identity::admin("root").unwrap());
+        let chain = ca.sign(&key.csr_pem().unwrap(), &leaf, jiff::Timestamp::now()).unwrap();
+        let admin = dir.host(state.hosts[0].name).of("/etc/pvc").join("admin");
+        fs::create_dir_all(&admin).unwrap();
+        Credentials::new(chain, key.pem(), ca.cert_pem()).unwrap().save(&admin).unwrap();
         World { root, dir, state }
     }
 
@@ -253,13 +260,6 @@ mod tests {
     #[test]
     fn who_cannot_read_roots_files_gets_the_credentials_themselves() {
         let world = world();
-        let ca = pvc_identity::Ca::create("id", jiff::Timestamp::now()).unwrap();
-        let key = pvc_identity::KeyPair::generate().unwrap();
-        let leaf = pvc_identity::LeafSpec::new(pvc_identity::Identity::admin("root").unwrap());
-        let chain = ca.sign(&key.csr_pem().unwrap(), &leaf, jiff::Timestamp::now()).unwrap();
-        let admin = world.dir.host(world.state.hosts[0].name).of("/etc/pvc").join("admin");
-        fs::create_dir_all(&admin).unwrap();
-        Credentials::new(chain, key.pem(), ca.cert_pem()).unwrap().save(&admin).unwrap();
         let alice = LocalUser { uid: 1000, gid: 1000, ..world.user("alice") };
         let connection = connection_of(&alice, &world.dir, &world.state, "id").unwrap();
         assert_eq!(connection.credentials, None);
