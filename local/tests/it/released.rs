@@ -103,16 +103,12 @@ async fn compare(bench: &Bench, release: &Path, except: &[&str]) {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// The stored cluster has fixed addresses. The cluster of another test may use them now.
-async fn up_when_its_addresses_are_free(bench: &Bench) {
-    eventually("the addresses of the stored cluster", Duration::from_secs(600), async || {
-        match bench.try_local(&["up"]).await {
-            Ok(_) => Some(()),
-            Err(error) if error.to_string().contains("are used by something else") => None,
-            Err(error) => panic!("{error}"),
-        }
-    })
-    .await;
+/// A stored cluster has fixed addresses, which the demo's cluster may have on this machine. All programs that this thread starts
+/// afterwards are in the new namespace.
+async fn enter_a_network_of_its_own() {
+    // SAFETY: it takes no pointer.
+    assert_eq!(unsafe { libc::unshare(libc::CLONE_NEWNET) }, 0, "a network namespace");
+    Cmd::new("ip").args(["link", "set", "lo", "up"]).run(Duration::from_secs(60)).await.unwrap();
 }
 
 /// The name without its extension, and the content, of each file.
@@ -200,13 +196,14 @@ async fn the_audit_log_is_whole(bench: &Bench, release: &Path) {
 }
 
 async fn is_opened_whole(format: u32) {
-    // The clusters of all releases have the same name and addresses.
+    // The clusters of all releases have the same name.
     let _alone = lock(NAME);
     let release = release(format);
     let bench = Bench::named(NAME.to_owned());
     bench.require_pvcd();
     unpack(release.join("local-cluster.tar.gz"), bench.state()).await;
-    up_when_its_addresses_are_free(&bench).await;
+    enter_a_network_of_its_own().await;
+    bench.local(&["up"]).await;
     compare(&bench, &release, &[]).await;
     if format >= 2 {
         vms_are_the_same(&bench, format).await;
