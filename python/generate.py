@@ -77,12 +77,15 @@ def found(program: str) -> str:
 
 
 def replace(made: pathlib.Path) -> None:
-    """Puts what was made in place of what was there."""
-    # A __pycache__ of root stays.
-    shutil.rmtree(OUT, ignore_errors=True)
-    shutil.copytree(made / "v1", OUT, dirs_exist_ok=True)
-    for path in made.glob("details_pb2*"):
-        shutil.copy(path, HERE / "pvc")
+    """Puts what was made in place of what was there. Equal files stay: a test may be importing them."""
+    OUT.mkdir(exist_ok=True)
+    for path in OUT.glob("*.py*"):
+        if not (made / "v1" / path.name).exists():
+            path.unlink()
+    for path in made.rglob("*.py*"):
+        target = HERE / "pvc" / path.relative_to(made)
+        if not target.exists() or target.read_bytes() != path.read_bytes():
+            shutil.copy(path, target)
 
 
 def without_http(descriptors: FileDescriptorSet) -> None:

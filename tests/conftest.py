@@ -25,7 +25,7 @@ def pytest_configure():
 
 
 def pytest_itemcollected(item):
-    """The build of the packages generates the Python client again, so it must not run beside a cluster's test either."""
+    """Tests with a cluster or with packages run one after the other."""
     if {"logs", "packages"} & set(item.fixturenames):
         item.add_marker("hosts")
 

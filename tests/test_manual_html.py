@@ -63,6 +63,8 @@ class Gateway(http.server.SimpleHTTPRequestHandler):
         super().end_headers()
 
 
+# Chromium aborts its requests when a cluster adds a network device.
+@pytest.mark.hosts
 @pytest.mark.needs("chromium")
 def test_the_search_works_under_the_policy_and_from_files(site, tmp_path):
     options = ["--headless", "--no-sandbox", "--disable-background-networking", "--no-proxy-server", f"--user-data-dir={tmp_path}"]

@@ -46,10 +46,12 @@ pub async fn add_repository(bench: &Bench) {
     bench.typed(&format!("backup repository add vault --directory {VAULT}")).await;
     bench.shows("cluster fault list", "nobody has saved its key").await;
     fs::write(key(bench), "another\n").unwrap();
-    bench.refused(&format!("backup repository confirm-key vault --key-file {}", key(bench)), "key").await;
+    bench
+        .refused(&format!("backup repository confirm-key vault --key-file {}", key(bench)), "key-matches")
+        .await;
     fs::write(key(bench), bench.typed("backup repository key vault").await).unwrap();
     bench.typed(&format!("backup repository confirm-key vault --key-file {}", key(bench))).await;
-    bench.refused("backup repository key vault", "key").await;
+    bench.refused("backup repository key vault", "key-unsaved").await;
 }
 
 /// Backs up a running guest and then its changes, and restores its disk into `pool`. Returns the disk.

@@ -174,7 +174,7 @@ impl Bench {
         let words = Vec::from_iter(line.split(' '));
         eventually(line, within, async || match self.try_pvc(&words).await {
             Ok(_) => Some(()),
-            Err(error) if error.to_string().contains(rule) => None,
+            Err(error) if error.tail().contains(rule) => None,
             Err(error) => panic!("{error}"),
         })
         .await;
@@ -188,7 +188,7 @@ impl Bench {
     /// The same for a command that must fail with these words.
     pub async fn refused(&self, line: &str, words: &str) {
         let said = self.try_pvc(&["-y"].into_iter().chain(line.split(' ')).collect::<Vec<_>>()).await;
-        assert!(said.as_ref().is_err_and(|error| error.to_string().contains(words)), "{line}: {said:?}");
+        assert!(said.as_ref().is_err_and(|error| error.tail().contains(words)), "{line}: {said:?}");
     }
 
     pub async fn json(&self, line: &str) -> serde_json::Value {
