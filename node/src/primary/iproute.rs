@@ -37,6 +37,15 @@ async fn ip(args: &[&str]) -> Result<Output, CmdError> {
     Cmd::new("ip").args(args).run(DEADLINE).await
 }
 
+/// By default, the kernel removes a subnet's later addresses with its first one. The host's own is a later one after a late lease of
+/// DHCP, or a restart of its network.
+fn keep_later_addresses(device: &Device) {
+    let setting = format!("/proc/sys/net/ipv4/conf/{device}/promote_secondaries");
+    if let Err(error) = std::fs::write(&setting, "1") {
+        tracing::debug!(%error, setting, "could not change a setting of the kernel");
+    }
+}
+
 /// Parses the output of `ip -json address show dev DEVICE`.
 fn link(device: &Device, json: &str) -> Result<Link, AddressError> {
     let shown: Vec<Shown> =
@@ -74,6 +83,7 @@ impl Addresses for IpRoute {
     }
 
     async fn add(&self, floating: &Floating) -> Result<(), AddressError> {
+        keep_later_addresses(&floating.device);
         let address = floating.address.to_string();
         let mut args = vec!["address", "replace", &address, "dev", floating.device.as_str()];
         if floating.address.address.is_ipv6() {
@@ -86,6 +96,8 @@ impl Addresses for IpRoute {
     }
 
     async fn remove(&self, floating: &Floating) -> Result<(), AddressError> {
+        // An earlier release may have added it.
+        keep_later_addresses(&floating.device);
         let address = floating.address.to_string();
         let removed = ip(&["address", "del", &address, "dev", floating.device.as_str()]).await;
         let Err(error) = removed else { return Ok(()) };

@@ -8,6 +8,7 @@ mod daemon;
 #[allow(dead_code, reason = "chaos-tests and benches use the rest of it")]
 mod daemons;
 mod fitting;
+mod floating;
 mod frozen;
 mod guard;
 mod hanging;
