@@ -158,6 +158,18 @@ def test_a_slow_disk_and_a_blocked_tunnel_fail_their_own_steps(start_cluster):
 
 
 @pytest.mark.long
+def test_a_named_node_fails_if_nothing_reaches_it(start_cluster):
+    site = start_cluster()
+    pvc("network add 1 -d lan --domain lan.test --subnet 10.1.0.0/24 --gateway 10.1.0.1")
+    assert not failed(check("--only network,vms --node hv3"))
+    rules = "table inet site { chain in { type filter hook input priority 0; tcp dport 16514 reject; udp dport 4789 drop; }; }"
+    command(*site.command.split(), "exec", "hv3", "--", "nft", "-f", "-", text=rules)
+    problems = failed(check("--only network,vms --node hv3"))
+    assert set(problems) == {("network", "hv3"), ("vms", "hv3")}
+    assert all("from hv2: " in problem for problem in problems.values()), problems
+
+
+@pytest.mark.long
 def test_a_bmc_that_cannot_cut_the_power_fails_and_its_node_returns(start_cluster):
     site = start_cluster()
     use_redfish(site, "hv2")

@@ -7,7 +7,7 @@ use futures::future::try_join;
 use pvc_model::cluster_test::rules::{self, FramesEnd, Hop, Path};
 use pvc_model::cluster_test::{Findings, Step};
 use pvc_model::node::CLUSTER_NETWORK;
-use pvc_model::{Name, Node};
+use pvc_model::{Name, Node, World};
 use pvc_proto::internal::v1::host_measure_order::Order;
 use pvc_proto::internal::v1::{FramesOrder, SinkOrder};
 
@@ -19,19 +19,27 @@ const NETWORKS_AT_ONCE: usize = 32;
 
 pub(super) async fn measure(run: &Run) {
     for node in run.nodes_for(Step::Network).await {
-        let findings = match peer_of(run, &node.meta.name) {
+        let mut findings = match peer_of(run, &node.meta.name) {
             Some(peer) => to_peer(run, &node, &peer).await,
             None => Findings::skipped("there is no other node"),
         };
+        let world = run.world();
+        if let Some(sender) = run.untested_sender(&ring(&world), &node.meta.name) {
+            let problems = to_peer(run, &world.nodes[sender], &node).await.problems;
+            findings.problems.extend(problems.iter().map(|problem| format!("from {sender}: {problem}")));
+        }
         run.record(&node.meta.name, Step::Network, findings).await;
     }
 }
 
 pub(super) fn peer_of(run: &Run, node: &Name) -> Option<Node> {
     let world = run.world();
+    next_in_ring(&ring(&world), node).map(|peer| Node::clone(&world.nodes[peer]))
+}
+
+fn ring(world: &World) -> Vec<Name> {
     let reachable = world.nodes.values().filter(|node| node.is_reachable());
-    let ring = Vec::from_iter(reachable.map(|node| node.meta.name.clone()));
-    next_in_ring(&ring, node).map(|peer| Node::clone(&world.nodes[peer]))
+    reachable.map(|node| node.meta.name.clone()).collect()
 }
 
 async fn to_peer(run: &Run, node: &Node, peer: &Node) -> Findings {

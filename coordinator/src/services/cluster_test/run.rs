@@ -78,6 +78,12 @@ impl Run {
         self.shared.core.world()
     }
 
+    /// The node before this one, if the test leaves it out. Otherwise nothing would be sent to this one.
+    pub fn untested_sender<'n>(&self, ring: &'n [Name], node: &Name) -> Option<&'n Name> {
+        let sender = ring.iter().find(|other| next_in_ring(ring, other) == Some(node))?;
+        (!self.test.scope.nodes.contains(sender)).then_some(sender)
+    }
+
     /// The nodes that need this step, and are reachable. The others fail it.
     pub async fn nodes_for(&self, step: Step) -> Vec<Node> {
         let mut nodes = Vec::new();

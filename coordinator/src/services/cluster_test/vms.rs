@@ -41,13 +41,28 @@ pub(super) async fn migrate_round(run: &Run) {
             Some(pool) if !ring(&run.world(), pool).contains(name) => {
                 Findings::skipped(format!("it takes no VMs in pool {pool}"))
             }
-            Some(pool) => tokio::select! {
-                biased;
-                found = leg(run, pool, name, &mut running) => found.unwrap_or_else(Findings::from),
-                () = until_lost(run, name) => Findings::failed("it has become unreachable"),
-            },
+            Some(pool) => legs(run, pool, name, &mut running).await,
         };
         run.record(name, Step::Vms, findings).await;
+    }
+}
+
+/// From the node, and also to it if no other node's leg ends there.
+async fn legs(run: &Run, pool: &Name, node: &Name, running: &mut Option<(Name, u32)>) -> Findings {
+    let mut found = leg_unless_lost(run, pool, node, running).await;
+    let ring = ring(&run.world(), pool);
+    if let Some(sender) = run.untested_sender(&ring, node).filter(|_| found.problems.is_empty()) {
+        let problems = leg_unless_lost(run, pool, sender, running).await.problems;
+        found.problems.extend(problems.iter().map(|problem| format!("from {sender}: {problem}")));
+    }
+    found
+}
+
+async fn leg_unless_lost(run: &Run, pool: &Name, node: &Name, running: &mut Option<(Name, u32)>) -> Findings {
+    tokio::select! {
+        biased;
+        found = leg(run, pool, node, running) => found.unwrap_or_else(Findings::from),
+        () = until_lost(run, node) => Findings::failed("it has become unreachable"),
     }
 }
 
