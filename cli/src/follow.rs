@@ -26,7 +26,13 @@ pub async fn finish(cx: &mut Context<'_>, task: Task, wait: Wait) -> Result<(), 
 
 /// Waits for a step, which is no news for the user if it succeeds.
 pub async fn succeeded(cx: &mut Context<'_>, task: Task) -> Result<(), Failure> {
-    require_success(&to_its_end(cx, name(task.meta.as_ref())).await?)
+    succeeded_with(cx, task).await.map(drop)
+}
+
+/// The same, and returns the task's message.
+pub async fn succeeded_with(cx: &mut Context<'_>, task: Task) -> Result<String, Failure> {
+    let task = to_its_end(cx, name(task.meta.as_ref())).await?;
+    require_success(&task).map(|()| task.message)
 }
 
 /// Cancels a task whose client can't do its part, and waits until it has cleaned up. Returns the cause: the task's own

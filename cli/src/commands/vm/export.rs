@@ -47,16 +47,19 @@ pub async fn run(cx: &mut Context<'_>, export: vm_copy::Export) -> Result<(), Fa
         let task = cx.call(ExportVmRequest { name: vm.clone(), request_id: request_id() }).await?;
         drop(std::fs::write(&mark, name(task.meta.as_ref())));
         match save(cx, &task, &folder, &mark, &earlier).await {
-            Ok(()) => follow::succeeded(cx, task).await,
+            Ok(()) => follow::succeeded_with(cx, task).await,
             Err(failure) => Err(follow::cancelled(cx, name(task.meta.as_ref()), failure).await),
         }
     };
-    saved.await.inspect_err(|failure| {
+    let left_out = saved.await.inspect_err(|failure| {
         if is_new && mark.exists() && !download::can_resume(failure) {
             // Half a VM is of no use. What can't be deleted now is only in the way.
             drop(std::fs::remove_dir_all(&folder));
         }
     })?;
+    if !left_out.is_empty() {
+        cx.io.note(format!("warning: {left_out}"));
+    }
     cx.done(&exported, &vm, format!("vm/{vm} saved in {}", folder.display()))
 }
 

@@ -24,7 +24,6 @@ use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskFile};
 use crate::volume::Volume;
 use crate::world::World;
-use crate::written::listed;
 
 /// A view fails if its guest writes too much meanwhile. After so many failures, the backup gets a copy.
 const VIEW_FAILURES_MAX: u32 = 2;
@@ -193,10 +192,8 @@ pub(super) fn fail_to_read(draft: &mut Draft<'_>, task: &Task, why: &str) {
 pub(super) fn finish(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, stored: &StoredBackup) {
     let Work::Create { plan, off_at, .. } = job.work.clone() else { return };
     let mut summary = stored.summary.clone();
-    let left_out =
-        draft.world.vm_by_uid(task.subject.uid()).map(|vm| vm.spec.foreign_disks()).unwrap_or_default();
-    if !left_out.is_empty() {
-        summary += &format!("; left out, because only volumes are backed up: {}", listed(&left_out));
+    if let Some(left_out) = export::left_out(&draft.world, task, "backed up") {
+        summary += &format!("; {left_out}");
     }
     let kind = Work::Create { plan, off_at, summary }.kind(&job.repository, job.files.clone());
     let task = Task { kind, cancel_requested: false, ..task.clone() };

@@ -55,6 +55,25 @@ fn an_export_lives_while_it_is_renewed_and_then_deletes_its_snapshot() {
 }
 
 #[test]
+fn an_export_names_the_disks_that_are_no_volumes() {
+    let mut c = with_vm();
+    let export = |c: &mut Cluster| {
+        let task = begin(c, ExportVm { name: name("a") });
+        settle(c, &task);
+        c.ok(FinishExport { task: task.clone() });
+        settle(c, &task)
+    };
+    assert_eq!(export(&mut c), (Succeeded, String::new()));
+    let mut vm = crate::vm::Vm::clone(&c.world.vms[&name("a")]);
+    vm.spec.raw_xml = "<domain><devices>\
+        <disk type='file'><target dev='vdc'/><source file='/nfs/a'/></disk>\
+        </devices></domain>"
+        .to_owned();
+    c.world.put(crate::change::Object::Vm(vm));
+    assert_eq!(export(&mut c), (Succeeded, "left out, because only volumes are exported: vdc".into()));
+}
+
+#[test]
 fn an_export_of_a_vm_that_is_off_is_never_finished_after_a_change() {
     let changes = [
         StartVm { name: name("a"), node: None },

@@ -20,6 +20,7 @@ use crate::task::{Subject, Task, TaskFile, TaskKind, TaskState};
 use crate::vm::{Firmware, Vm};
 use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
+use crate::written::listed;
 use crate::{feature, storage};
 
 const SNAPSHOT_STAGE: u32 = 0;
@@ -243,8 +244,18 @@ pub(in crate::command) fn clean_up(draft: &mut Draft<'_>, task: &Task, failure: 
     };
     match task.kind.backup().map(|job| &job.work) {
         Some(Work::Create { summary, .. }) if failure.is_empty() => draft.end_task(name, state, summary),
+        None if state == TaskState::Succeeded => {
+            let message = left_out(&draft.world, task, "exported").unwrap_or_default();
+            draft.end_task(name, state, &message);
+        }
         _ => draft.end_task(name, state, failure),
     }
+}
+
+/// Names the VM's disks that are no volumes. `how`: what the task does with the others.
+pub(in crate::command) fn left_out(world: &World, task: &Task, how: &str) -> Option<String> {
+    let disks = world.vm_by_uid(task.subject.uid())?.spec.foreign_disks();
+    (!disks.is_empty()).then(|| format!("left out, because only volumes are {how}: {}", listed(&disks)))
 }
 
 /// The exported volumes that still exist, whatever their names are now.
