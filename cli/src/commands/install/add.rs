@@ -183,6 +183,9 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
             "\nIts BMC is cleared, because this may be another server: pvc node bmc set {name}"
         );
     }
+    if node.spec.as_ref().is_some_and(|spec| spec.maintenance) {
+        let _ = write!(problem, "\nIt is still in maintenance: pvc node ready {name}");
+    }
     cx.done(&node, name, format!("node/{name} is in the cluster{problem}"))
 }
 

@@ -174,11 +174,6 @@ async fn make_ceph(cx: &mut Context<'_>, plan: &Plan, hosts: &[Host], pvc: &Pvc<
     })
     .await?;
     pvc.add_osds(cx, hosts, &plan.disks, &plan.wiped).await?;
-    let is_up = |osd: &&Value| osd["up"] == true;
-    pvc.until("the OSDs", STATUS, |status| {
-        list(&status["osds"]).iter().filter(is_up).count() >= plan.disks.len()
-    })
-    .await?;
     if !pvc.has(&["storage", "pool"], POOL).await? {
         pvc.run(&["storage", "pool", "add", POOL, "--replicas", &plan.replicas().to_string()]).await?;
     }

@@ -137,7 +137,12 @@ impl Pvc<'_> {
             }
             self.run(&[&add[..], &["--overwrite"]].concat()).await?;
         }
-        Ok(())
+        if disks.is_empty() {
+            return Ok(());
+        }
+        let is_up = |osd: &&Value| osd["up"] == true && disks.iter().any(|(node, _)| osd["node"] == **node);
+        let are_up = |status: &Value| list(&status["osds"]).iter().filter(is_up).count() >= disks.len();
+        self.until("the OSDs", &["storage", "status"], are_up).await
     }
 
     /// The connection to a host pauses during its turn, or breaks. So a second run waits for the task of the first.
