@@ -12,7 +12,7 @@ use pvc_proto::internal::v1::HostPackagesRequest;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::core::packages::{Packages, PackagesError};
+use crate::core::packages::{Packages, PackagesError, Question};
 use crate::services::hosts::Hosts;
 
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -44,10 +44,19 @@ fn late(patience: Duration) -> PackagesError {
 
 #[async_trait]
 impl Packages for DaemonPackages {
-    async fn look(&self, node: &Name, address: &str, refresh: bool) -> Result<HostPackages, PackagesError> {
+    async fn look(
+        &self,
+        node: &Name,
+        address: &str,
+        question: &Question,
+    ) -> Result<HostPackages, PackagesError> {
         let mut host = self.0.host(node, address).await.map_err(|status| failed(&status))?;
-        let patience = if refresh { LOOK_TIMEOUT + PATIENCE } else { PATIENCE };
-        match timeout(patience, host.look_at_packages(HostPackagesRequest { refresh })).await {
+        let patience = if question.refresh { LOOK_TIMEOUT + PATIENCE } else { PATIENCE };
+        let request = HostPackagesRequest {
+            refresh: question.refresh,
+            rejected_version: question.rejected_version.clone().unwrap_or_default(),
+        };
+        match timeout(patience, host.look_at_packages(request)).await {
             Ok(Ok(answer)) => Ok(host_packages(answer.get_ref())),
             Ok(Err(status)) => Err(failed(&status)),
             Err(_) => Err(late(patience)),

@@ -24,6 +24,9 @@ pub use obstacle::{
 
 /// The package with the daemon. Its version stands for the version of PVC.
 pub const DAEMON: &str = "pvcd";
+/// Where `pvc cluster upgrade --packages` puts the packages on each host, and the apt source that offers them.
+pub const LOCAL_PACKAGES: &str = "/var/lib/pvc-packages";
+pub const LOCAL_SOURCE: &str = "/etc/apt/sources.list.d/pvc-local.list";
 
 /// How long a host may take to look for updates: for the package mirror and all questions to apt together.
 pub const LOOK_TIMEOUT: Duration = Duration::from_secs(80);

@@ -94,8 +94,14 @@ def an_upgrade_survives_the_death_of_its_host(hosts: list[Host]) -> None:
 
 def the_cluster_goes_back(hosts: list[Host]) -> None:
     before = {host.name: guests(host) for host in hosts}
+    source = "etc/apt/sources.list.d/pvc-local.list"
+    for host in hosts:
+        (host.root / source).touch()
+        (host.root / "var/lib/pvc-packages").mkdir()
+        (host.root / "var/lib/pvc-packages/Packages").write_text(f"Package: pvcd\nVersion: {NEWER}\n")
     succeeds(hosts[0], begin(hosts[0], "--back"))
     for host in hosts:
+        assert not (host.root / source).exists(), f"{host.name} keeps the apt source of --packages"
         assert version(host) != NEWER, f"{host.name} still has pvcd {NEWER}"
         assert before[host.name] == guests(host), f"{host.name}: VMs have ended: {before[host.name]} {guests(host)}"
 

@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use pvc_model::upgrade::LOCAL_SOURCE;
 use uuid::Uuid;
 
 use super::{HOUR, ImageError, Order, System, disk, inside};
@@ -18,9 +19,6 @@ const DISABLED: [&str; 1] = ["pdns.service"];
 
 /// Debian's packages write boot loaders for one kind of firmware, and to one EFI partition.
 const LOADERS_HOOK: &str = "DPkg::Post-Invoke { \"/usr/local/sbin/pvc-boot-loaders || echo 'The boot loaders were not updated' >&2\"; };\n";
-
-/// Of `pvc cluster upgrade --packages`. Its directory is only on this host, and `apt-get update` fails without it.
-const LOCAL_SOURCE: &str = "etc/apt/sources.list.d/pvc-local.list";
 
 /// Each host makes these for itself when it boots first.
 const OF_ONE_HOST: [&str; 4] =
@@ -55,7 +53,8 @@ pub(super) fn write(order: &Order, root: &Path, kernel: &str, filesystem: &Uuid)
     put("etc/default/locale", 0o644, "LANG=C.UTF-8\n")?;
     put("etc/default/grub", 0o644, include_str!("files/default-grub"))?;
     name_sources(&root.join("etc/apt/sources.list.d"))?;
-    durable_file::remove(&root.join(LOCAL_SOURCE))?;
+    // Its directory is only on this host, and `apt-get update` fails without it.
+    durable_file::remove(&root.join(LOCAL_SOURCE.trim_start_matches('/')))?;
     remove_logins(&root.join("etc/apt"))?;
     let cloud_init = match order.system {
         System::Host => include_str!("files/cloud.cfg"),
@@ -218,7 +217,7 @@ mod tests {
         assert_eq!(read("root/.ssh/authorized_keys"), order.ssh_keys);
         assert!(read("boot/grub/grub.cfg").contains("linux /boot/vmlinuz-6.12.1-amd64 root=UUID=00000000-"));
         assert!(root.join("etc/apt/sources.list.d/debian.sources").exists());
-        assert!(!root.join(LOCAL_SOURCE).exists());
+        assert!(!root.join("etc/apt/sources.list.d/pvc-local.list").exists());
         assert_eq!(read(proxy), "Acquire::http::Proxy \"http://proxy:3128\";\n");
         assert_eq!(read("etc/apt/sources.list.d/pvc.list"), "deb https://mirror/pvc@2 ./\n");
     }

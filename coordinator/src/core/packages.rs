@@ -31,12 +31,25 @@ impl PackagesError {
     }
 }
 
+/// What a host does before it answers a question about its packages.
+#[derive(Clone, Debug, Default)]
+pub struct Question {
+    /// It looks for updates.
+    pub refresh: bool,
+    /// It withdraws its local copy of this version, which is being rolled back.
+    pub rejected_version: Option<String>,
+}
+
 /// Each call returns within a limited time.
 #[async_trait]
 pub trait Packages: fmt::Debug + Send + Sync {
-    /// Gets the state of the packages of the host `node`, whose pvcd has this address. `refresh`: the host looks for
-    /// updates first.
-    async fn look(&self, node: &Name, address: &str, refresh: bool) -> Result<HostPackages, PackagesError>;
+    /// Gets the state of the packages of the host `node`, whose pvcd has this address.
+    async fn look(
+        &self,
+        node: &Name,
+        address: &str,
+        question: &Question,
+    ) -> Result<HostPackages, PackagesError>;
 
     /// Gives an order to a host. Returns when the host has accepted it. Repeating it does no harm.
     async fn order(&self, node: &Name, address: &str, order: &PackageOrder) -> Result<(), PackagesError>;
@@ -54,7 +67,7 @@ impl NoPackages {
 
 #[async_trait]
 impl Packages for NoPackages {
-    async fn look(&self, _: &Name, _: &str, _: bool) -> Result<HostPackages, PackagesError> {
+    async fn look(&self, _: &Name, _: &str, _: &Question) -> Result<HostPackages, PackagesError> {
         Err(Self::error())
     }
 
@@ -89,11 +102,11 @@ impl Coordinator {
         &self,
         world: &World,
         nodes: Vec<Name>,
-        refresh: bool,
+        question: &Question,
     ) -> BTreeMap<Name, Result<HostPackages, PackagesError>> {
         let look = |name: Name| async move {
             let address = world.nodes.get(&name)?.status.address.clone();
-            let host = self.packages().look(&name, &address, refresh).await;
+            let host = self.packages().look(&name, &address, question).await;
             Some((name, host))
         };
         futures::future::join_all(nodes.into_iter().map(look)).await.into_iter().flatten().collect()

@@ -12,6 +12,7 @@ use tonic::Status;
 
 use super::caller::Caller;
 use super::shared::{Shared, refuse};
+use crate::core::packages::Question;
 
 /// What an upgrade of these nodes would do. Empty: of all nodes.
 pub(super) async fn plan(shared: &Shared, asked: &v1::PlanUpgradeRequest) -> Result<v1::UpgradePlan, Status> {
@@ -103,7 +104,8 @@ fn chosen(world: &World, names: &[String]) -> Result<BTreeSet<Name>, Status> {
 async fn sight(shared: &Shared, world: &World, nodes: &BTreeSet<Name>) -> Sight {
     let up = |name: &&Name| world.nodes.get(*name).is_some_and(|node| node.is_reachable());
     let nodes = nodes.iter().filter(up).cloned().collect();
-    let hosts = shared.core.look_at_packages(world, nodes, true).await;
+    let question = Question { refresh: true, rejected_version: None };
+    let hosts = shared.core.look_at_packages(world, nodes, &question).await;
     let hosts = hosts.into_iter().map(|(name, host)| (name, host.unwrap_or_else(|error| error.of_host())));
     Sight { hosts: hosts.collect(), ..shared.core.sight(world) }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use pvc_coordinator::core::packages::{Packages, PackagesError};
+use pvc_coordinator::core::packages::{Packages, PackagesError, Question};
 use pvc_coordinator::core::{Coordinator, CoordinatorOptions};
 use pvc_model::feature::OURS;
 use pvc_model::node::{NodeFacts, NodeRole};
@@ -69,13 +69,13 @@ struct FakePackages(Arc<Site>);
 
 #[async_trait]
 impl Packages for FakePackages {
-    async fn look(&self, node: &Name, _: &str, refresh: bool) -> Result<HostPackages, PackagesError> {
+    async fn look(&self, node: &Name, _: &str, question: &Question) -> Result<HostPackages, PackagesError> {
         let host = self.0.hosts.lock().get(node).cloned();
         let host = host.ok_or_else(|| PackagesError::Silent("it is off".to_owned()))?;
         let versions = |version: &str| BTreeMap::from([("pvcd".to_owned(), version.to_owned())]);
         Ok(HostPackages {
             installed: versions(&host.version),
-            offered: if refresh { versions("2") } else { BTreeMap::new() },
+            offered: if question.refresh { versions("2") } else { BTreeMap::new() },
             order: host.order,
             ..HostPackages::default()
         })

@@ -381,7 +381,11 @@ impl HostService for HostCalls {
         &self,
         request: Request<HostPackagesRequest>,
     ) -> Result<Response<HostPackages>, Status> {
-        let host = self.0.packages.look(request.get_ref().refresh).await;
+        let HostPackagesRequest { refresh, rejected_version } = request.into_inner();
+        if !rejected_version.is_empty() {
+            self.0.packages.withdraw(&rejected_version).await;
+        }
+        let host = self.0.packages.look(refresh).await;
         Ok(Response::new(wire_host_packages(&host)))
     }
 

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pvc_model::upgrade::{DAEMON, HostPackages, LOOK_TIMEOUT, PackageOrder};
+use pvc_model::upgrade::{DAEMON, HostPackages, LOCAL_PACKAGES, LOCAL_SOURCE, LOOK_TIMEOUT, PackageOrder};
 use pvc_process::{Cmd, RealRunner, Runner};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -72,7 +72,7 @@ impl Places {
     }
 
     fn path(&self, path: &str) -> PathBuf {
-        self.root.join(path)
+        self.root.join(path.trim_start_matches('/'))
     }
 }
 
@@ -134,6 +134,23 @@ impl Packages {
             }
         }
         host
+    }
+
+    /// Removes the local apt source if it offers this version. Otherwise the next `apt-get upgrade` would install it again.
+    pub async fn withdraw(&self, version: &str) {
+        let places = &self.0.places;
+        let index = tokio::fs::read_to_string(places.path(LOCAL_PACKAGES).join("Packages")).await;
+        let is_offered = |line: &str| line.strip_prefix("Version: ") == Some(version);
+        if !places.is_service || !index.is_ok_and(|index| index.lines().any(is_offered)) {
+            return;
+        }
+        match tokio::fs::remove_file(places.path(LOCAL_SOURCE)).await {
+            Ok(()) => {
+                tracing::info!(version, "removed the local apt source, because its version is rolled back")
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) => tracing::warn!(%error, "could not remove {LOCAL_SOURCE}"),
+        }
     }
 
     /// Loads the package lists, unless a load has ended since the request. Returns why that failed; the old lists are used then.

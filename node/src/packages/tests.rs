@@ -355,3 +355,19 @@ async fn a_renewal_that_fails_in_part_builds_the_rest_and_has_the_reason() {
         matches!(host.state().await, (1, OrderState::Failed(why)) if why.contains("give --tls-cert again"))
     );
 }
+
+#[tokio::test]
+async fn the_local_source_goes_only_with_the_version_that_is_rolled_back() {
+    let host = Host::new();
+    let places = &host.packages.0.places;
+    let source = places.path(LOCAL_SOURCE);
+    for directory in [source.parent().expect("a directory"), &places.path(LOCAL_PACKAGES)] {
+        std::fs::create_dir_all(directory).expect("a directory");
+    }
+    host.write(&format!("root{LOCAL_SOURCE}"), "deb");
+    host.write(&format!("root{LOCAL_PACKAGES}/Packages"), "Package: pvcd\nVersion: 2.1\n");
+    host.packages.withdraw("2").await;
+    assert!(source.exists());
+    host.packages.withdraw("2.1").await;
+    assert!(!source.exists());
+}

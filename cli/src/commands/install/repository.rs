@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use futures::future::join_all;
+use pvc_model::upgrade::{LOCAL_PACKAGES, LOCAL_SOURCE};
 use pvc_proto::v1::{
     GetClusterStatusRequest, ListFaultsRequest, ListNodesRequest, ListTasksRequest, Reachability, TaskState,
 };
@@ -16,8 +17,6 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::show::words::name;
 
-const FOLDER: &str = "/var/lib/pvc-packages";
-const SOURCES: &str = "/etc/apt/sources.list.d/pvc-local.list";
 /// Only root can write there, so it needs no signature. The hosts may lack apt-ftparchive.
 const INDEX: &str = r#"cd "$1" && sum() { sha256sum <"$1" | cut -c-64; } &&
     for deb in *.deb; do
@@ -90,11 +89,12 @@ async fn offer(ssh: &Ssh, directory: &Path) -> Result<(), Failure> {
         files.push((package, packages::file_for(ssh, directory, package).await?));
     }
     // An interrupted copy must leave no source that apt can't read.
-    ssh.run(&["rm", "-rf", SOURCES, FOLDER], Input::None).await?;
+    ssh.run(&["rm", "-rf", LOCAL_SOURCE, LOCAL_PACKAGES], Input::None).await?;
     for (package, file) in files {
-        packages::upload(ssh, &file, &format!("{FOLDER}/{package}.deb")).await?;
+        packages::upload(ssh, &file, &format!("{LOCAL_PACKAGES}/{package}.deb")).await?;
     }
-    ssh.run(&["sh", "-c", INDEX, "sh", FOLDER], Input::None).await?;
-    packages::write(ssh, SOURCES, Input::Text(format!("deb [trusted=yes] file:{FOLDER} ./\n"))).await?;
+    ssh.run(&["sh", "-c", INDEX, "sh", LOCAL_PACKAGES], Input::None).await?;
+    packages::write(ssh, LOCAL_SOURCE, Input::Text(format!("deb [trusted=yes] file:{LOCAL_PACKAGES} ./\n")))
+        .await?;
     packages::update(ssh).await
 }

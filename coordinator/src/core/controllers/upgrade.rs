@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::super::coordinator::Coordinator;
 use super::super::hand_over::HandOver;
 use super::super::leader_context::LeaderContext;
-use super::super::packages::PackagesError;
+use super::super::packages::{PackagesError, Question};
 use super::{ACTOR, Controller, Outcome, outcome_of};
 
 /// Hosts are asked at most this often, whatever else changes in the cluster.
@@ -38,7 +38,10 @@ impl Upgrades {
     async fn sight(&self, world: &World) -> Sight {
         let mut sight = self.coordinator.sight(world);
         if let Some((node, refresh)) = asked(world, &sight) {
-            let hosts = self.coordinator.look_at_packages(world, vec![node], refresh).await;
+            let rollback = world.open_upgrade().filter(|upgrade| upgrade.back);
+            let question =
+                Question { refresh, rejected_version: rollback.map(|upgrade| upgrade.version.clone()) };
+            let hosts = self.coordinator.look_at_packages(world, vec![node], &question).await;
             // A daemon that restarts does not answer for a moment.
             let known = hosts.into_iter().filter_map(|(name, host)| match host {
                 Ok(host) => Some((name, host)),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pvc_coordinator::core::packages::{Packages, PackagesError};
+use pvc_coordinator::core::packages::{Packages, PackagesError, Question};
 use pvc_model::Name;
 use pvc_model::upgrade::{HostPackages, PackageOrder};
 use tokio_util::sync::CancellationToken;
@@ -48,8 +48,8 @@ impl fmt::Debug for SimPackages {
 
 #[async_trait]
 impl Packages for SimPackages {
-    async fn look(&self, node: &Name, _: &str, refresh: bool) -> Result<HostPackages, PackagesError> {
-        self.call(node, |place| systems::packages(&self.sim, place, refresh)).await
+    async fn look(&self, node: &Name, _: &str, question: &Question) -> Result<HostPackages, PackagesError> {
+        self.call(node, |place| systems::packages(&self.sim, place, question.refresh)).await
     }
 
     async fn order(&self, node: &Name, _: &str, order: &PackageOrder) -> Result<(), PackagesError> {
