@@ -88,7 +88,11 @@ export const exportVm = (vm: Vm) =>
     title: `Export ${nameOf(vm)}`,
     confirm: `This saves the settings, UEFI variables, TPM state, and one file for each disk. The VM may run. ${savingNote()}`,
     background: () => `Export of ${nameOf(vm)}`,
-    run: (_, context) => save(nameOf(vm), context),
+    async run(_, context) {
+      const task = await save(nameOf(vm), context);
+      if (task.message) throw new Error(`the saved files are not the whole VM: ${task.message}`);
+      return task;
+    },
   });
 
 async function planImport(options: ImportVmRequest, { values, files: chosen = [], signal }: Input) {
