@@ -347,6 +347,13 @@ impl Upgrade {
         });
         wanted.collect()
     }
+
+    /// The version that a rollback takes away. None: the nodes had it before, as with a mere reboot.
+    pub fn rejected_version(&self) -> Option<&str> {
+        let mut earlier = self.nodes.values().filter_map(|node| node.from.get(DAEMON));
+        let is_new = earlier.any(|version| *version != self.version);
+        (self.back && is_new).then_some(&self.version)
+    }
 }
 
 /// Whether the host has this version of the daemon.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pvc_model::upgrade::Versions;
+use pvc_model::upgrade::{LOCAL_PACKAGES, Versions};
 use pvc_process::{Cmd, CmdError, Output};
 use tokio::time::Instant;
 
@@ -137,7 +137,14 @@ pub async fn upgrade(places: &Places) -> Result<(), AptError> {
     run(places, upgrade, INSTALLS_WITHIN).await.map(drop)
 }
 
-/// How apt finds this version: among the packages that were kept before an upgrade, in its repositories, or in its cache.
+/// Whether `pvc cluster upgrade --packages` has copied this version here.
+pub async fn has_local_copy(places: &Places, version: &str) -> bool {
+    let index = tokio::fs::read_to_string(places.path(LOCAL_PACKAGES).join("Packages")).await;
+    index.is_ok_and(|index| index.lines().any(|line| line.strip_prefix("Version: ") == Some(version)))
+}
+
+/// How apt finds this version: among the packages that were kept before an upgrade, in its repositories, in the local copy, or in
+/// its cache.
 async fn source(places: &Places, package: &str, version: &str) -> Result<String, AptError> {
     if let Some(kept) = earlier::find(places, package, version) {
         return Ok(kept.to_string_lossy().into_owned());
@@ -148,6 +155,10 @@ async fn source(places: &Places, package: &str, version: &str) -> Result<String,
     // apt-cache may also know a version only because it is installed.
     if known.code == 0 && known.stdout_text().lines().any(|line| line.starts_with("Filename: ")) {
         return Ok(exact);
+    }
+    // A rollback has removed its apt source, and returns to it if the earlier daemon does not start.
+    if has_local_copy(places, version).await {
+        return Ok(places.path(LOCAL_PACKAGES).join(format!("{package}.deb")).to_string_lossy().into_owned());
     }
     let archives = places.path("var/cache/apt/archives");
     let begin = format!("{package}_{}_", version.replace(':', "%3a"));

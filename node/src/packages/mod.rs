@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pvc_model::upgrade::{DAEMON, HostPackages, LOCAL_PACKAGES, LOCAL_SOURCE, LOOK_TIMEOUT, PackageOrder};
+use pvc_model::upgrade::{DAEMON, HostPackages, LOCAL_SOURCE, LOOK_TIMEOUT, PackageOrder};
 use pvc_process::{Cmd, RealRunner, Runner};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -139,9 +139,7 @@ impl Packages {
     /// Removes the local apt source if it offers this version. Otherwise the next `apt-get upgrade` would install it again.
     pub async fn withdraw(&self, version: &str) {
         let places = &self.0.places;
-        let index = tokio::fs::read_to_string(places.path(LOCAL_PACKAGES).join("Packages")).await;
-        let is_offered = |line: &str| line.strip_prefix("Version: ") == Some(version);
-        if !places.is_service || !index.is_ok_and(|index| index.lines().any(is_offered)) {
+        if !places.is_service || !apt::has_local_copy(places, version).await {
             return;
         }
         match tokio::fs::remove_file(places.path(LOCAL_SOURCE)).await {

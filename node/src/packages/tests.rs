@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use pvc_model::upgrade::{OrderState, PackageOrder, PackageWork};
+use pvc_model::upgrade::{LOCAL_PACKAGES, OrderState, PackageOrder, PackageWork};
 use pvc_process::{CmdError, Output};
 
 use super::*;
@@ -370,4 +370,7 @@ async fn the_local_source_goes_only_with_the_version_that_is_rolled_back() {
     assert!(source.exists());
     host.packages.withdraw("2.1").await;
     assert!(!source.exists());
+    let versions = [("pvcd".to_owned(), "2.1".to_owned())].into();
+    apt::install(places, &versions).await.expect("a failed rollback can return to it");
+    assert_eq!(host.said(), format!("apt-get install /root{LOCAL_PACKAGES}/pvcd.deb\n"));
 }

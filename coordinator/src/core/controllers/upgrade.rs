@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::change::Collection;
-use pvc_model::upgrade::{Sight, UpgradePhase, UpgradeStep, asked, due_order};
+use pvc_model::upgrade::{Sight, Upgrade, UpgradePhase, UpgradeStep, asked, due_order};
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
 
@@ -38,9 +38,9 @@ impl Upgrades {
     async fn sight(&self, world: &World) -> Sight {
         let mut sight = self.coordinator.sight(world);
         if let Some((node, refresh)) = asked(world, &sight) {
-            let rollback = world.open_upgrade().filter(|upgrade| upgrade.back);
-            let question =
-                Question { refresh, rejected_version: rollback.map(|upgrade| upgrade.version.clone()) };
+            let rejected_version =
+                world.open_upgrade().and_then(Upgrade::rejected_version).map(str::to_owned);
+            let question = Question { refresh, rejected_version };
             let hosts = self.coordinator.look_at_packages(world, vec![node], &question).await;
             // A daemon that restarts does not answer for a moment.
             let known = hosts.into_iter().filter_map(|(name, host)| match host {
