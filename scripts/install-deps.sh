@@ -116,18 +116,18 @@ case " ${missing[*]} " in
     ;;
 esac
 
-has_unit() { systemctl list-unit-files "$1" >/dev/null 2>&1; }
+is_in_use() { systemctl is-enabled "$1" || systemctl is-active "$1"; } >/dev/null 2>&1
 quiet=()
 for package in "${silent[@]}"; do
   unit=${package%-server}.service
-  if [[ " ${missing[*]} " = *" $package "* ]] && ! has_unit "$unit"; then quiet+=("$unit"); fi
+  if [[ " ${missing[*]} " = *" $package "* ]] && ! is_in_use "$unit"; then quiet+=("$unit"); fi
 done
 
 # Also after a failure: the next run would find these packages installed.
 finish() {
   [ -z "$policy" ] || "${as_root[@]}" rm -f "$policy"
   for unit in "${quiet[@]}"; do
-    if has_unit "$unit"; then
+    if systemctl list-unit-files "$unit" >/dev/null 2>&1; then
       echo "install-deps: not started and not enabled: $unit"
       "${as_root[@]}" systemctl --quiet disable "$unit"
     fi
