@@ -1,7 +1,9 @@
 //! `pvc usage` and `pvc cluster failures`.
 
 use clap::Args;
-use pvc_proto::v1::{GetUsageHistoryRequest, ListUsageRequest, NodeFailure, PlanFailuresRequest, Usage};
+use pvc_proto::v1::{
+    FenceBlocker, GetUsageHistoryRequest, ListUsageRequest, NodeFailure, PlanFailuresRequest, Usage,
+};
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -65,14 +67,29 @@ fn share(used: f64, all: f64) -> Cell {
 
 pub async fn failures(cx: &mut Context<'_>) -> Result<(), Failure> {
     let plan = cx.call(PlanFailuresRequest {}).await?;
-    let sentences = |NodeFailure { node, waiting, .. }: &NodeFailure| {
-        let lines: String = waiting.iter().map(|vm| format!("  vm/{}: {}\n", vm.vm, vm.reason)).collect();
-        format!(
-            "if {node} died, {}\n{lines}",
-            if waiting.is_empty() { "all its VMs would restart" } else { "these VMs could not restart:" }
-        )
-    };
     let at_risk =
         || plan.nodes.iter().filter(|one| !one.waiting.is_empty()).map(|one| one.node.clone()).collect();
     cx.reply(&plan, |_| plan.nodes.iter().map(sentences).collect(), at_risk)
+}
+
+fn sentences(failure: &NodeFailure) -> String {
+    let result = match failure.blocker() {
+        _ if !failure.waiting.is_empty() => "these VMs could not restart:",
+        FenceBlocker::Quorum => "the cluster would lose its quorum",
+        _ => "all its VMs would restart",
+    };
+    let lines: String = failure.waiting.iter().map(|vm| format!("  vm/{}: {}\n", vm.vm, vm.reason)).collect();
+    format!("if {} died, {result}\n{lines}", failure.node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_coordinator_that_the_quorum_needs_is_not_called_harmless() {
+        let blocker = FenceBlocker::Quorum.into();
+        let failure = NodeFailure { node: "hv1".to_owned(), waiting: Vec::new(), blocker };
+        assert_eq!(sentences(&failure), "if hv1 died, the cluster would lose its quorum\n");
+    }
 }
