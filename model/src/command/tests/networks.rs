@@ -65,7 +65,7 @@ fn update(called: &str, spec: NetworkSpec) -> Command {
     network(UpdateNetwork { name: name(called), spec: Box::new(spec), expected_revision: 0 })
 }
 
-fn delete(called: &str) -> Command {
+pub(super) fn delete(called: &str) -> Command {
     network(DeleteNetwork { name: name(called), expected_revision: 0 })
 }
 

@@ -1,11 +1,13 @@
 //! A snapshot of a VM has its disks and its settings.
 
+use super::networks;
 use crate::Command;
 use crate::command::Command::*;
 use crate::command::{SpecPatch, decide};
+use crate::network::Attachment;
 use crate::task::TaskState::{Cancelled, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
-use crate::vm::{ObservedPhase, Power, VmSpec};
+use crate::vm::{Nic, ObservedPhase, Power, VmSpec};
 use crate::{Context, Timestamp};
 
 const MIB: u64 = 1 << 20;
@@ -60,6 +62,52 @@ fn a_rollback_keeps_the_tags_by_which_plans_and_rules_choose_the_vm() {
     cluster.work_volumes();
     cluster.assert_task("a", Succeeded);
     assert!(cluster.vm("a").spec.tags.contains(&name("nightly")));
+}
+
+#[test]
+fn a_rollback_connects_no_nic_to_a_later_network_with_the_same_number() {
+    for is_replaced in [false, true] {
+        let mut cluster = cluster();
+        cluster.ok(networks::create(7, networks::managed("old", "10.1.0.0/24", "")));
+        change(&mut cluster, |spec| spec.nics = vec![Nic::new(Attachment::Network(networks::vni(7)))]);
+        cluster.ok(take("connected"));
+        cluster.work_volumes();
+        change(&mut cluster, |spec| spec.nics.clear());
+        cluster.now += 1000;
+        if is_replaced {
+            cluster.ok(networks::delete("old"));
+            cluster.ok(networks::create(7, networks::managed("payroll", "10.9.0.0/24", "")));
+        }
+        for _ in 0..2 {
+            cluster.now += 1000;
+            cluster.ok(RollBackVm { vm: name("a"), snapshot: name("connected") });
+            cluster.work_volumes();
+            cluster.assert_task("a", Succeeded);
+            assert_eq!(cluster.vm("a").spec.nics[0].link_up, !is_replaced);
+            assert_eq!(cluster.last_task().message.contains("link is down"), is_replaced);
+        }
+    }
+}
+
+#[test]
+fn no_snapshot_lacks_a_disk_of_the_vms_own_xml() {
+    let mut cluster = cluster();
+    let mut vm = cluster.vm("a");
+    vm.spec.raw_xml = "<domain><devices>\
+        <disk type='file'><target dev='vdc'/><source file='/nfs/a'/></disk>\
+        </devices></domain>"
+        .to_owned();
+    cluster.world.put(crate::change::Object::Vm(vm.clone()));
+    assert_eq!(cluster.rule(take("partial")), "snapshot-own-disks");
+
+    // As an earlier release has recorded it.
+    let mut record =
+        crate::snapshot::VmSnapshot::clone(cluster.world.snapshot_records(vm.uid()).next().unwrap());
+    record.spec = vm.spec;
+    cluster.world.put(crate::change::Object::VmSnapshot(record));
+    cluster.ok(roll_back());
+    cluster.work_volumes();
+    assert_eq!(cluster.last_task().message, "left out, because only volumes are rolled back: vdc");
 }
 
 #[test]

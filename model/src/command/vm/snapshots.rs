@@ -16,12 +16,14 @@ use crate::command::unconfirmed::refuse_uncounted;
 use crate::context::Context;
 use crate::feature;
 use crate::name::Name;
+use crate::network::Vni;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::snapshot::VmSnapshot;
 use crate::task::{Subject, Task, TaskKind, TaskState};
-use crate::vm::{Power, Vm, VmSpec};
+use crate::vm::{Nic, Power, Vm, VmSpec};
 use crate::volume::Volume;
 use crate::world::World;
+use crate::written::listed;
 
 const COPY_STAGE: u32 = 1;
 pub(in crate::command) const START_STAGE: u32 = 2;
@@ -48,6 +50,13 @@ pub(in crate::command) fn take(
     let volumes: Vec<&Arc<Volume>> = world.writable_disks(vm).collect();
     if volumes.is_empty() {
         return Err(not_found(vm, snapshot, "it has no disk"));
+    }
+    let foreign = vm.spec.foreign_disks();
+    if !foreign.is_empty() {
+        let detail =
+            format!("a snapshot would lack the disks of its XML that are no volumes: {}", listed(&foreign));
+        return Err(Rejection::precondition("snapshot-own-disks", vm.subject(), detail)
+            .help("take snapshots of single volumes: pvc storage volume snapshot add"));
     }
     let request = Request { memory, description, ..Request::new(Act::Take, snapshot, Some(vm)) };
     let (mut draft, task) = begin(world, subject, &request, context)?;
@@ -237,6 +246,7 @@ fn advance(draft: &mut Draft<'_>, task: &Task, vm: &Vm, snapshot: &Name) -> Opti
                 "{message}; the VM now has the snapshot's settings, without any disks that were added later"
             )
         }
+        Ok(()) if state == TaskState::Succeeded => note(&draft.world, vm, snapshot),
         Err(refusal) if state == TaskState::Succeeded => {
             let why = format!("its disks are rolled back, but not its settings: {}", refusal.detail);
             return Some((TaskState::Failed, why));
@@ -282,7 +292,36 @@ fn settings(world: &World, record: &VmSnapshot, current: &VmSpec) -> VmSpec {
         }
         true
     });
+    for nic in spec.nics.iter_mut().filter(|nic| replaced_network(world, record, current, nic).is_some()) {
+        nic.link_up = false;
+        nic.addresses.clear();
+    }
     spec
+}
+
+/// The number of this NIC's network, if another network has got it since the snapshot, and the VM is not connected to that.
+fn replaced_network(world: &World, record: &VmSnapshot, current: &VmSpec, nic: &Nic) -> Option<Vni> {
+    let vni = nic.attachment.network()?;
+    let is_newer = world.networks.get(&vni.name())?.meta.created > record.meta.created;
+    let is_connected = current.nics.iter().any(|has| has.link_up && has.attachment == nic.attachment);
+    (is_newer && !is_connected).then_some(vni)
+}
+
+/// The message of a rollback that has succeeded.
+pub(in crate::command) fn note(world: &World, vm: &Vm, snapshot: &Name) -> String {
+    let record = world.recorded_snapshot(vm.uid(), snapshot).and_then(|recorded| recorded.record);
+    let mut notes = Vec::new();
+    // Earlier releases have taken such snapshots.
+    let foreign = record.map_or(&vm.spec, |record| &record.spec).foreign_disks();
+    if !foreign.is_empty() {
+        notes.push(format!("left out, because only volumes are rolled back: {}", listed(&foreign)));
+    }
+    if let Some(record) = record {
+        for vni in record.spec.nics.iter().filter_map(|nic| replaced_network(world, record, &vm.spec, nic)) {
+            notes.push(format!("network {vni} is not the one of the snapshot, so the NIC's link is down"));
+        }
+    }
+    notes.join("; ")
 }
 
 /// The next step of a rollback with a start, until the VM is ordered to start.

@@ -115,7 +115,13 @@ pub(in crate::command) fn start(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         return draft.end_task(name, TaskState::Cancelled, "it is powered off");
     }
     match boot(draft, vm) {
-        Boot::Running => draft.end_task(name, TaskState::Succeeded, ""),
+        Boot::Running => {
+            let message = match &task.kind {
+                TaskKind::VmRollBackAndStart { snapshot } => snapshots::note(&draft.world, vm, snapshot),
+                _ => String::new(),
+            };
+            draft.end_task(name, TaskState::Succeeded, message);
+        }
         Boot::Failed(reason) => draft.end_task(name, TaskState::Failed, reason),
         Boot::Waiting(why) => draft.set_stage(name, task.kind.stages().len() as u32 - 1, &why),
     }
