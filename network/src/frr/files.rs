@@ -111,10 +111,10 @@ fn or_empty(read: io::Result<String>) -> io::Result<String> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    fn site(dir: &Path) -> Site {
+    pub fn site(dir: &Path) -> Site {
         let text = |text: &str| text.to_owned();
         Site {
             node: "hv1".parse().unwrap(),

@@ -41,6 +41,8 @@ pub struct Frr {
     /// Depends on the release of FRRouting that ran last, until another one runs.
     watching: Watching,
     watcher: Watcher,
+    /// A managed network needs tunnels, which this host's address can't carry.
+    lacks_ipv4: bool,
 }
 
 impl Frr {
@@ -52,6 +54,7 @@ impl Frr {
             arrivals: Arrivals::default(),
             watching: Watching::default(),
             watcher: Watcher::default(),
+            lacks_ipv4: false,
         }
     }
 
@@ -126,12 +129,6 @@ impl Frr {
 }
 
 async fn cluster_link(site: &Site) -> Result<ClusterLink, String> {
-    if site.address.is_ipv6() {
-        return Err(format!(
-            "tunnels between hosts need IPv4, but this host's address in the cluster network is {}",
-            site.address
-        ));
-    }
     let netlink = Netlink::open().map_err(|error| error.to_string())?;
     let addresses = netlink.addresses().await.map_err(|error| error.to_string())?;
     addresses
@@ -164,6 +161,11 @@ impl Reconciler for Frr {
     }
 
     async fn reconcile(&mut self, plan: &HostPlan) -> Result<Outcome, Blocked> {
+        // The host can still be the primary, and have bridged networks.
+        if self.site.address.is_ipv6() {
+            self.lacks_ipv4 = plan.networks.iter().any(|network| network.managed().is_some());
+            return Ok(Outcome::Settled);
+        }
         let done = self.put_right(plan).await.map_err(Blocked::new)?;
         match self.watching {
             Watching::Always => self.watcher.stop(),
@@ -173,5 +175,29 @@ impl Reconciler for Frr {
         }
         self.arrivals.look(plan, &self.site.frr_run_dir).await;
         Ok(if done.is_empty() { Outcome::Settled } else { Outcome::Progressed(done) })
+    }
+
+    fn complaint(&self) -> String {
+        if !self.lacks_ipv4 {
+            return String::new();
+        }
+        let address = self.site.address;
+        format!(
+            "tunnels between hosts need IPv4, but this host's address in the cluster network is {address}"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_host_with_only_ipv6_can_become_the_primary() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut frr =
+            Frr::new(Site { address: "fd00::1".parse().unwrap(), ..files::tests::site(dir.path()) });
+        assert_eq!(frr.reconcile(&HostPlan::default()).await, Ok(Outcome::Settled));
+        assert_eq!(frr.complaint(), "");
     }
 }
