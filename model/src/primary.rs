@@ -15,6 +15,8 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::fault;
+use crate::health::Condition;
 use crate::name::Name;
 use crate::network::probe::{defects, is_second_choice};
 use crate::node::{Node, NodeRole};
@@ -165,15 +167,27 @@ impl FromStr for Device {
 /// Why a node can't be the primary, according to the stored objects. The leader also considers what it has in
 /// memory.
 pub fn obstacle(world: &World, node: &Node) -> Option<Rejection> {
+    election_obstacle(world, node).or_else(|| {
+        let subject = format!("node/{}", node.meta.name);
+        let refusal =
+            || Rejection::precondition("primary-not-in-maintenance", subject, "it is in maintenance");
+        node.spec.maintenance.then(|| refusal().help(other_voters(world, &node.meta.name)))
+    })
+}
+
+fn other_voters(world: &World, name: &Name) -> String {
+    let fit = world.nodes.values().filter(|other| other.meta.name != *name && votes(other));
+    let names: Vec<&str> = fit.map(|other| other.meta.name.as_str()).collect();
+    if names.is_empty() { "pvc node list".to_owned() } else { format!("voters: {}", names.join(", ")) }
+}
+
+/// The same if the role has no holder that could keep it. A node in maintenance is then better than none.
+pub(crate) fn election_obstacle(world: &World, node: &Node) -> Option<Rejection> {
     let name = &node.meta.name;
     let refuse = |rule, detail: &str, help: String| {
         Some(Rejection::precondition(rule, format!("node/{name}"), detail).help(help))
     };
-    let others = || {
-        let fit = world.nodes.values().filter(|other| other.meta.name != *name && votes(other));
-        let names: Vec<&str> = fit.map(|other| other.meta.name.as_str()).collect();
-        if names.is_empty() { "pvc node list".to_owned() } else { format!("voters: {}", names.join(", ")) }
-    };
+    let others = || other_voters(world, name);
     if !votes(node) {
         return refuse("primary-votes", "it is not a voting coordinator", others());
     }
@@ -186,9 +200,6 @@ pub fn obstacle(world: &World, node: &Node) -> Option<Rejection> {
             "it is fenced",
             "see `pvc node info`, and what its fence waits for".to_owned(),
         );
-    }
-    if node.spec.maintenance {
-        return refuse("primary-not-in-maintenance", "it is in maintenance", others());
     }
     if node.status.leaving.is_some() {
         return refuse("primary-stays", "its host is being shut down", others());
@@ -218,17 +229,35 @@ const FRESH: Duration = Duration::from_millis(1250);
 /// A node whose heartbeats have arrived without interruption for this long counts as stable.
 pub const STEADY: Duration = Duration::from_secs(10);
 
-/// Chooses a new primary if there is none, or if its lease has expired. Nodes with the fewest defects come first,
-/// then stable ones, then those whose hosts and FRRouting work. Then come nodes that are not the Raft leader, so that the death of one host ends only one of
-/// the two roles. The last criterion is the name.
+/// Whether the coordinator's store does not follow the log. It then can't answer reads at the floating address.
+pub fn is_behind(world: &World, node: &Name) -> bool {
+    world.faults.contains_key(&fault::named(Condition::Behind.kind(), node))
+}
+
+/// Chooses the target of a hand-over.
 pub fn choose(world: &World, candidates: &[Candidate]) -> Option<Name> {
+    successor(world, candidates).filter(|node| !world.nodes[node].spec.maintenance)
+}
+
+/// Chooses a new primary if there is none, or if it gets no lease. Nodes in maintenance and those that are behind come last. Of the
+/// others, those with the fewest defects come first, then stable ones, then those whose hosts and FRRouting work. Then come nodes that
+/// are not the Raft leader, so that the death of one host ends only one of the two roles. The name decides last.
+pub fn successor(world: &World, candidates: &[Candidate]) -> Option<Name> {
     let fit = |candidate: &&Candidate| {
         let node = world.nodes.get(&candidate.node);
-        candidate.silent_for < FRESH && node.is_some_and(|node| obstacle(world, node).is_none())
+        candidate.silent_for < FRESH && node.is_some_and(|node| election_obstacle(world, node).is_none())
     };
     let best = candidates.iter().filter(fit).min_by_key(|c| {
         let node = &world.nodes[&c.node];
-        (defects(world, node).len(), c.unbroken < STEADY, is_second_choice(node), c.leads, c.node.clone())
+        let last_resort = (node.spec.maintenance, is_behind(world, &c.node));
+        (
+            last_resort,
+            defects(world, node).len(),
+            c.unbroken < STEADY,
+            is_second_choice(node),
+            c.leads,
+            c.node.clone(),
+        )
     });
     best.map(|candidate| candidate.node.clone())
 }

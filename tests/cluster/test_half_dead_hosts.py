@@ -336,6 +336,17 @@ def test_a_primary_whose_system_disk_hangs_gives_up_its_addresses(start_cluster,
     wait_for("one gateway", lambda: hosts_with(hosts, "10.1.0.1") == [successor], within=10)
 
 
+def test_a_primary_without_its_store_hands_over(start_cluster):
+    hosts = start_cluster()
+    host = max(set(hosts.daemons()) - {pvc("status")["leader"]})
+    if wait_for("the address", lambda: floating_host(hosts)) != host:
+        pvc(f"node primary {host}")
+    hosts.local(f"exec {host} mount -o bind,ro /var/lib/pvc/store /var/lib/pvc/store")
+    hosts.local(f"kill {host} --what pvcd")
+    wait_for("its fault", lambda: fault(f"coordinator-behind.{host}"), within=60, every=1)
+    wait_for("another primary", lambda: floating_host(hosts) not in (host, None), within=15, every=1)
+
+
 def test_a_primary_without_firewall_rules_has_no_gateways(start_cluster):
     hosts = start_cluster("--hosts 1")
     hosts.local("exec hv1 mount --bind /bin/false /usr/sbin/nft")

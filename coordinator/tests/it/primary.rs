@@ -118,6 +118,50 @@ async fn a_node_without_assignments_is_unfit_and_neither_stays_nor_becomes_the_p
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_primary_that_is_fenced_while_it_answers_loses_the_role() {
+    let (cluster, _beating, first) = started().await;
+    let (_, leader) = cluster.leader().await;
+    let fence = Command::FenceNode { name: first.node.clone(), confirmed_off: false, force: true };
+    leader.submit(fence, "admin/test", None).await.expect("wanted");
+    let (second, took) = followed(&cluster, &first).await;
+    assert!(took < Duration::from_secs(1), "{took:?}");
+    assert_eq!(second.phase, PrimaryPhase::TakingOver { from: first.node }, "its last lease may still count");
+    sleep(LEASE * 2).await;
+    assert_eq!(primary(&cluster).await.phase, PrimaryPhase::Holding);
+}
+
+async fn with_the_others_in_maintenance() -> (Cluster, Beating, Primary) {
+    let (cluster, beating, first) = started().await;
+    let (_, leader) = cluster.leader().await;
+    for node in NODES.map(name) {
+        let facts = NodeFacts { cpus: 4, memory_mib: 4096, ..NodeFacts::default() };
+        leader.report(&node, 1, vec![], vec![], Some(facts), None).await.expect("reported");
+    }
+    for node in NODES.map(name).into_iter().filter(|node| *node != first.node) {
+        let flush = Command::FlushNode { node, stop_unmovable: false };
+        leader.submit(flush, "admin/test", None).await.expect("flushed");
+        sleep(Duration::from_secs(1)).await;
+    }
+    (cluster, beating, first)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_in_maintenance_follows_a_dead_primary_if_no_other_can() {
+    let (cluster, beating, first) = with_the_others_in_maintenance().await;
+    beating.silence(&first.node);
+    let (second, took) = followed(&cluster, &first).await;
+    assert!(second.node != first.node && took < Duration::from_secs(3), "{second:?} after {took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_in_maintenance_follows_a_primary_without_assignments_if_no_other_can() {
+    let (cluster, beating, first) = with_the_others_in_maintenance().await;
+    beating.without_assignments.lock().insert(first.node.clone());
+    let (second, _) = followed(&cluster, &first).await;
+    assert_eq!(second.phase, PrimaryPhase::TakingOver { from: first.node });
+}
+
+#[tokio::test(start_paused = true)]
 async fn whoever_flaps_is_not_chosen() {
     let (cluster, beating, first) = started().await;
     let leading = cluster.leader().await.1.leader().expect("it leads");

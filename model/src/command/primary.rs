@@ -7,7 +7,7 @@ use crate::change::{Changes, Collection};
 use crate::context::Context;
 use crate::name::Name;
 use crate::network::probe::{Probe, defects, describe, is_second_choice};
-use crate::primary::{Primary, PrimaryPhase, obstacle};
+use crate::primary::{Primary, PrimaryPhase, election_obstacle, obstacle};
 use crate::rejection::Rejection;
 use crate::world::World;
 
@@ -46,7 +46,7 @@ pub(super) fn elect(
         return Ok(draft.finish());
     }
     let chosen = world.node(node)?;
-    if let Some(rejection) = obstacle(world, chosen) {
+    if let Some(rejection) = election_obstacle(world, chosen) {
         return Err(rejection);
     }
     // The node that may provide the services until it has given them up. During a take-over this is not the

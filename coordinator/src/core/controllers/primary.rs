@@ -12,7 +12,9 @@ use async_trait::async_trait;
 use pvc_model::change::Collection;
 use pvc_model::command::Ending;
 use pvc_model::network::relief::Relief;
-use pvc_model::primary::{Candidate, LEASE, Primary as Role, PrimaryPhase, choose, votes};
+use pvc_model::primary::{
+    Candidate, LEASE, Primary as Role, PrimaryPhase, choose, is_behind, successor, votes,
+};
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
 
@@ -100,6 +102,7 @@ impl Primary {
         let holder = world.nodes.get(&role.node)?;
         let goes = holder.spec.maintenance
             || holder.status.leaving.is_some()
+            || is_behind(world, &role.node)
             || self.coordinator.heartbeats().lacks_assignments(&role.node);
         let asked =
             self.relieved.is_some_and(|(epoch, at)| epoch == role.epoch && at.elapsed() < RELIEVE_AGAIN);
@@ -109,29 +112,46 @@ impl Primary {
             return None;
         }
         // If there is no successor, the holder keeps the role.
-        let to = if goes { choose(world, &candidates) } else { better }?;
+        let to = if goes { choose(world, &candidates) } else { better }.filter(|to| !is_behind(world, to))?;
         self.relieved = Some((role.epoch, Instant::now()));
         Some(Command::HandOverPrimary { from: Some(role.node.clone()), to: Some(to) })
+    }
+
+    /// Replaces a holder that answers but has none of the addresses, if no hand-over would.
+    fn depose(&self, world: &World, role: &Role) -> Option<Command> {
+        let is_denied_lease = world.nodes.get(&role.node)?.is_denied_lease();
+        if !is_denied_lease && !self.coordinator.heartbeats().lacks_assignments(&role.node) {
+            return None;
+        }
+        let candidates = self.candidates(world, Some(&role.node));
+        let reason = if is_denied_lease {
+            format!("{} is being fenced", role.node)
+        } else if choose(world, &candidates).is_none() {
+            format!("{} receives no assignments", role.node)
+        } else {
+            return None;
+        };
+        Some(Self::elect(successor(world, &candidates)?, Some(role), Ending::Alive, reason))
     }
 
     /// The command to submit now, if any. Also sets the time of the next check.
     fn command(&mut self, world: &World) -> Option<Command> {
         self.due = None;
         let Some(role) = world.primary() else {
-            let node = choose(world, &self.candidates(world, None))?;
+            let node = successor(world, &self.candidates(world, None))?;
             return Some(Self::elect(node, None, Ending::Lapsed, "the first primary".to_owned()));
         };
         let since = self.since(role);
         let lapsed_after = LEASE + MARGIN;
         if !world.nodes.get(&role.node).is_some_and(|node| votes(node)) {
-            let node = choose(world, &self.candidates(world, Some(&role.node)))?;
+            let node = successor(world, &self.candidates(world, Some(&role.node)))?;
             let reason = format!("{} is no longer a voting coordinator", role.node);
             return Some(Self::elect(node, Some(role), Ending::Alive, reason));
         }
         let silent = self.coordinator.heartbeats().silence_in_term(&role.node);
         if silent >= lapsed_after || self.uncertain == Some(role.epoch) {
             // If there is no successor, the holder keeps the role, and its heartbeats are acknowledged again.
-            let node = choose(world, &self.candidates(world, Some(&role.node)))?;
+            let node = successor(world, &self.candidates(world, Some(&role.node)))?;
             if self.coordinator.heartbeats().withhold(&role.node, lapsed_after) {
                 // A repeated election finds the holder heard again.
                 let silent = silent.max(lapsed_after);
@@ -139,6 +159,12 @@ impl Primary {
                 tracing::warn!(%node, was = %role.node, reason, "replacing the primary");
                 return Some(Self::elect(node, Some(role), Ending::Lapsed, reason));
             }
+        }
+        // For a silent holder, the lapse of its lease is the quicker way.
+        if silent < LEASE / 2
+            && let Some(command) = self.depose(world, role)
+        {
+            return Some(command);
         }
         if let Some(command) = self.relieve(world, role) {
             return Some(command);
