@@ -24,6 +24,8 @@ pub use obstacle::{
 
 /// The package with the daemon. Its version stands for the version of PVC.
 pub const DAEMON: &str = "pvcd";
+/// The VMs of `pvc api deploy`.
+pub const API_VMS: [&str; 2] = ["pvc-api-1", "pvc-api-2"];
 /// Where `pvc cluster upgrade --packages` puts the packages on each host, and the apt source that offers them.
 pub const LOCAL_PACKAGES: &str = "/var/lib/pvc-packages";
 pub const LOCAL_SOURCE: &str = "/etc/apt/sources.list.d/pvc-local.list";
@@ -398,7 +400,7 @@ pub fn common_offer(hosts: &BTreeMap<Name, HostPackages>) -> Result<String, Obst
             let said: Vec<String> = versions.iter().map(said).collect();
             Err(Obstacle::new(
                 format!("apt does not offer the same version of pvcd everywhere: {}", said.join("; ")),
-                "give all hosts the same apt repository, then `apt-get update`",
+                "use --packages, or give all hosts the same apt repository",
             ))
         }
     }

@@ -6,11 +6,9 @@ use crate::feature;
 use crate::name::Name;
 use crate::node::NodeRole;
 use crate::time::Timestamp;
-use crate::upgrade::{Builds, Obstacle, OrderState, Renewal, Sight, Upgrade, UpgradeStep};
+use crate::upgrade::{API_VMS, Builds, Obstacle, OrderState, Renewal, Sight, Upgrade, UpgradeStep};
 use crate::world::World;
 
-/// The first VM of `pvc api deploy`.
-const API_VM: &str = "pvc-api-1";
 const ANSWERS_WITHIN: u64 = 60_000;
 const BUILDS_WITHIN: u64 = 60 * 60_000;
 
@@ -23,7 +21,7 @@ pub(super) fn choose(world: &World, upgrade: &mut Upgrade, now: Timestamp) -> Op
         return None;
     }
     let renewal = upgrade.renewal.get_or_insert_with(|| {
-        let api_vms = API_VM
+        let api_vms = API_VMS[0]
             .parse::<Name>()
             .is_ok_and(|name| world.vms.get(&name).is_some_and(|vm| vm.spec.admin_only));
         let host_image = world.nodes.values().any(|node| !node.status.facts.new_host_image.is_empty());

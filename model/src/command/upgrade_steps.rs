@@ -145,7 +145,7 @@ fn choose(draft: &Draft<'_>, upgrade: &mut Upgrade, sight: &Sight) -> Result<Tak
             message.push_str(if upgrade.back {
                 " (off). Roll them back when they are up: pvc cluster upgrade --rollback"
             } else {
-                " (off). Upgrade them when they are back: pvc cluster upgrade"
+                " (off). Upgrade them when they are back, with the same options: pvc cluster upgrade"
             });
         }
         return Ok(Taken::Ends(TaskState::Succeeded, message + &upgrade_renewal::left(upgrade)));

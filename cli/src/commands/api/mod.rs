@@ -32,7 +32,7 @@ pub(super) use found::is_instance;
 
 /// The name of the network, of the affinity rule, and of the VMs' tag.
 const NAME: &str = "pvc-api";
-const VMS: [&str; 2] = ["pvc-api-1", "pvc-api-2"];
+const VMS: [&str; 2] = pvc_model::upgrade::API_VMS;
 
 #[derive(Debug, Subcommand)]
 pub enum ApiCommand {

@@ -202,14 +202,14 @@ impl Fitting<'_> {
                 continue;
             }
             if is_shared && world.volumes.get(&volume).is_some_and(|namesake| !self.is_replaced(namesake)) {
-                let copy = name("volume", "volume", &format!("{}-{volume}", self.name))?;
+                let copy = self.prefixed(&volume);
                 notes.push(format!("image {volume} is another volume here, so its own copy is {copy}"));
                 changed.insert(volume, Some(copy.clone()));
                 volume = copy;
                 disk.volume = volume.to_string();
             }
             if options.namesakes.contains(&volume) {
-                let other = name("volume", "volume", &format!("{}-{volume}", self.name))?;
+                let other = self.prefixed(&volume);
                 notes.push(format!("a newer disk has the name {volume}, so its own is {other}"));
                 if disk.serial.is_empty() {
                     disk.serial = Disk::new(volume.clone(), world.default_pool()).serial_number();
@@ -302,11 +302,32 @@ impl Fitting<'_> {
             || self.in_state().is_some_and(has_nic) && saved.is_some_and(|saved| is_same_network(saved, here))
     }
 
+    /// The other VM to which the state has given this NIC's MAC address after the backup.
+    fn later_user(&self, nic: &Nic) -> Option<&Name> {
+        let vm = self.in_state().filter(|vm| vm.meta.updated > time_of(self.backup))?;
+        self.options.state.as_ref()?.mac_user(nic.mac?).filter(|user| **user != vm.meta.name)
+    }
+
+    /// For a volume whose own name is in use.
+    fn prefixed(&self, volume: &Name) -> Name {
+        Name::resembling(&format!("{}-{volume}", self.name)).expect("a name begins with a letter or a digit")
+    }
+
     async fn connect(&self, spec: &mut VmSpec, notes: &mut Vec<String>) -> Result<(), Status> {
         let has_left = |nic: &Nic| {
             self.in_state().is_some_and(|vm| vm.spec.nics.iter().all(|has| has.attachment != nic.attachment))
         };
+        let is_management = |vni: Vni| {
+            let saved = self.options.state.as_ref().and_then(|state| state.networks.get(&vni.name()));
+            saved.is_some_and(|network| network.is_management())
+        };
         for mut nic in std::mem::take(&mut spec.nics) {
+            if let Some(user) = self.later_user(&nic).filter(|_| spec.raw_xml.is_empty()) {
+                notes.push(format!(
+                    "vm/{user} has got the MAC address of one of its NICs, so that NIC is left out"
+                ));
+                continue;
+            }
             let Attachment::Network(vni) = nic.attachment else {
                 spec.nics.push(nic);
                 continue;
@@ -315,6 +336,12 @@ impl Fitting<'_> {
                 None if has_left(&nic) && spec.raw_xml.is_empty() => {
                     notes
                         .push(format!("it had left network {vni} after the backup, so that NIC is left out"));
+                    continue;
+                }
+                None if is_management(vni) && spec.raw_xml.is_empty() => {
+                    notes.push(format!(
+                        "the management network {vni} is not restored, so that NIC is left out"
+                    ));
                     continue;
                 }
                 Some(here) if !self.is_known_in(vni, here) => {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use pvc_model::backup::short;
 use pvc_model::network::Vni;
+use pvc_model::upgrade::API_VMS;
 use pvc_model::vm::{Disk, Power, VmSpec};
 use pvc_model::{Meta, Name, Rejection, Timestamp, Uid, Vm};
 use pvc_proto::convert::{FieldPath, vm_spec};
@@ -238,9 +239,9 @@ impl<'a> Planner<'a> {
         let old = &self.saved.world;
         let is_management =
             |vni: Vni| old.networks.get(&vni.name()).is_some_and(|network| network.is_management());
-        vm.deleting
-            || old.is_temporary_vm(vm)
-            || vm.spec.nics.iter().filter_map(|nic| nic.attachment.network()).any(is_management)
+        let is_of_api = API_VMS.contains(&vm.meta.name.as_str())
+            && vm.spec.nics.iter().filter_map(|nic| nic.attachment.network()).any(is_management);
+        vm.deleting || old.is_temporary_vm(vm) || is_of_api
     }
 
     /// The name that the object had last.

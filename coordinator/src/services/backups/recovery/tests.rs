@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pvc_model::backup::{Boot, Repository, RepositorySpec, RepositoryStatus, RestoreMode, Work};
-use pvc_model::network::{Attachment, HostNetwork};
+use pvc_model::network::{Attachment, HostNetwork, Managed, Network, NetworkKind, NetworkSpec, Vni};
 use pvc_model::node::NodeFacts;
 use pvc_model::task::{Subject, TaskState};
 use pvc_model::vm::{Nic, Power};
@@ -146,6 +146,32 @@ async fn a_disk_that_was_attached_after_the_backup_comes_from_its_own_or_is_miss
         Vault::with(objects, [backup("vm/web", 1, 10, &["root"]), backup("volume/spare", 3, 11, &["spare"])]);
     assert_eq!(vault.sources().await, "vm/web@10 volume/new@none volume/spare@11");
     assert_eq!(Vec::from_iter(vault.contents().await.vms[0].attach.keys().copied()), [uid(3), uid(4)]);
+}
+
+#[tokio::test]
+async fn of_the_vms_in_a_management_network_only_those_of_the_api_are_left_out() {
+    let vni = Vni::new(7370).unwrap();
+    let managed = Managed {
+        domain: "pvc-api.internal".into(),
+        name_servers: Vec::new(),
+        ntp_servers: Vec::new(),
+        boot: None,
+        ipv4: None,
+        ipv6: None,
+        reservations: Vec::new(),
+        acl: Default::default(),
+        translation: Default::default(),
+        management: true,
+    };
+    let spec = NetworkSpec { description: name("pvc-api"), mtu: None, kind: NetworkKind::Managed(managed) };
+    let network = Object::Network(Network { meta: meta("7370", 9, 1), vni, spec });
+    let connected = |meta: Meta| {
+        let mut connected = vm(meta, &[]);
+        connected.spec.nics.push(Nic::new(Attachment::Network(vni)));
+        Object::Vm(connected)
+    };
+    let objects = [network, connected(meta("pvc-api-1", 1, 1)), connected(meta("ops", 2, 1))];
+    assert_eq!(Vault::with(objects, [backup("vm/ops", 2, 10, &[])]).sources().await, "vm/ops@10");
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ struct Claims {
     covered: BTreeSet<Uid>,
     /// The volumes of the state whose names another VM's disks have got since.
     displaced: BTreeSet<Uid>,
-    /// For each VM, the disks of its backup whose names another VM's disks have got since.
+    /// For each VM, the disks of its backup whose names other volumes have got since.
     namesakes: BTreeMap<Uid, BTreeSet<Name>>,
 }
 
@@ -147,11 +147,19 @@ async fn claims(planner: &Planner<'_>, index: &Index<'_>, vms: &[VmItem]) -> Res
             }
             let name = match names.contains(&disk.volume) {
                 true => Some(disk.volume.clone()),
-                false => former_name(planner, backup, disk).await?.filter(|name| names.contains(name)),
+                false => former_name(planner, backup, disk).await?,
             };
-            if let Some(name) = name
-                .filter(|name| !is_other_volume(backup, name, &planner.saved.backup.cluster_id, &volume.meta))
-            {
+            let is_its_disk = |name: &Name| {
+                disk_names(backup).any(|had| had == *name)
+                    && !is_other_volume(backup, name, &planner.saved.backup.cluster_id, &volume.meta)
+            };
+            let Some(name) = name.filter(is_its_disk) else { continue };
+            let is_in_use = old.volumes.contains_key(&name) || !names.contains(&name);
+            let is_given_away = is_in_use && saved.volume_names().all(|own| *own != name);
+            if is_given_away && saved.spec.raw_xml.is_empty() && !planner.is_after_state(backup) {
+                claims.namesakes.entry(vm).or_default().insert(name);
+                claims.covered.insert(volume.meta.uid);
+            } else if names.contains(&name) {
                 claims.names.insert(name, vm);
                 claims.covered.insert(volume.meta.uid);
             }
