@@ -227,7 +227,7 @@ impl Shared {
                 Err(_) if Instant::now() < deadline => {}
                 Err(_) => {
                     for address in attempts.untried(order.to_vec()) {
-                        attempts.note(&address, Trouble::Silent);
+                        attempts.note_unconnected(&address);
                     }
                     return None;
                 }

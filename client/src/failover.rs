@@ -75,6 +75,13 @@ impl FailoverAttempts {
         self.last.push((address.to_owned(), trouble));
     }
 
+    /// The deadline has come while a connection was being opened. The last round may have had no time, so an earlier reason stays.
+    pub fn note_unconnected(&mut self, address: &str) {
+        if self.last.iter().all(|(other, _)| other != address) {
+            self.note(address, Trouble::Silent);
+        }
+    }
+
     /// How long a round waits for its last connections. None: as long as they take. A coordinator that has answered may know a
     /// new leader soon. The time doubles with each round, so that a slow connection still opens.
     pub fn connect_limit(&self, first: Duration) -> Option<Duration> {
@@ -166,6 +173,17 @@ mod tests {
             failure.message(),
             "no coordinator answered within 3.0 s: a:1 did not answer; b:1: refused"
         );
+    }
+
+    #[test]
+    fn a_round_that_the_deadline_cuts_off_does_not_hide_an_earlier_reason() {
+        let mut attempts = FailoverAttempts::default();
+        attempts.note("a:1", Trouble::Broken("refused".into()));
+        attempts.next_round(0.0);
+        attempts.note_unconnected("a:1");
+        assert_eq!(attempts.failure(Duration::from_secs(1)).code(), Code::Unavailable);
+        attempts.note_unconnected("b:1");
+        assert_eq!(attempts.failure(Duration::from_secs(1)).code(), Code::DeadlineExceeded);
     }
 
     #[test]
