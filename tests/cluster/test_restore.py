@@ -306,19 +306,23 @@ def test_a_cluster_comes_back_with_a_reused_name_and_a_forwarder_in_a_vm(hosts, 
         assert "10.47.1.53" in pvc("network fabric info", text=True)
 
 
-def test_a_cluster_comes_back_with_names_and_a_mac_address_that_were_passed_on_before_its_state(hosts, logs):
+@pytest.mark.parametrize("state", ["before", "after"])
+def test_a_cluster_comes_back_with_a_name_and_a_mac_address_that_were_passed_on(hosts, logs, state):
     vault = add_repository("vault")
     pvc(LAN)
     nic = "--nic network=1001,mac=52:54:00:12:34:56"
     import_volume("root", "older")
     pvc(f"vm create a-retired --disk root {SMALL} {nic}")
     pvc("backup create a-retired")
+    if state == "before":
+        pvc("backup create --cluster")
     volume("rename root retired")
     pvc("vm network remove a-retired 52:54:00:12:34:56")
     import_volume("root", "newer")
     pvc(f"vm create web --disk root {SMALL} {nic}")
     pvc("backup create web")
-    pvc("backup create --cluster")
+    if state == "after":
+        pvc("backup create --cluster")
 
     with another_cluster(hosts, "b", logs) as new, at(new):
         assert "vm/web has got the MAC address" in pvc(f"cluster restore --from {vault} --key-file {KEY}")["message"]

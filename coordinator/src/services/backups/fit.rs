@@ -302,10 +302,13 @@ impl Fitting<'_> {
             || self.in_state().is_some_and(has_nic) && saved.is_some_and(|saved| is_same_network(saved, here))
     }
 
-    /// The other VM to which the state has given this NIC's MAC address after the backup.
+    /// The other VM that has got this NIC's MAC address after the backup.
     fn later_user(&self, nic: &Nic) -> Option<&Name> {
-        let vm = self.in_state().filter(|vm| vm.meta.updated > time_of(self.backup))?;
-        self.options.state.as_ref()?.mac_user(nic.mac?).filter(|user| **user != vm.meta.name)
+        let mac = nic.mac?;
+        self.options.lost_macs.get(&mac).or_else(|| {
+            let vm = self.in_state().filter(|vm| vm.meta.updated > time_of(self.backup))?;
+            self.options.state.as_ref()?.mac_user(mac).filter(|user| **user != vm.meta.name)
+        })
     }
 
     /// For a volume whose own name is in use.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use pvc_model::backup::{Boot, Repository, RestoreCourse};
 use pvc_model::command::{BackupCommand, RestorePlan, RestoreStep, RestoreTarget, RestoredDisk};
 use pvc_model::storage::Pools;
-use pvc_model::vm::Disk;
+use pvc_model::vm::{Disk, Mac};
 use pvc_model::written::clip;
 use pvc_model::{Name, Rejection, Uid, World};
 use pvc_proto::convert::wire_time;
@@ -70,6 +70,8 @@ pub(super) struct Options {
     pub without: BTreeSet<Name>,
     /// Disks of the backup whose names belong to others.
     pub namesakes: BTreeSet<Name>,
+    /// MAC addresses of the backup that these VMs have got after the state.
+    pub lost_macs: BTreeMap<Mac, Name>,
     /// Disks whose volumes are restored already.
     pub attach: Vec<Disk>,
     /// For a new volume, instead of the one in the backup.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use pvc_model::backup::short;
 use pvc_model::network::Vni;
 use pvc_model::upgrade::API_VMS;
-use pvc_model::vm::{Disk, Power, VmSpec};
+use pvc_model::vm::{Disk, Mac, Power, VmSpec};
 use pvc_model::{Meta, Name, Rejection, Timestamp, Uid, Vm};
 use pvc_proto::convert::{FieldPath, vm_spec};
 use pvc_proto::v1::Backup;
@@ -61,6 +61,8 @@ pub(super) struct VmItem {
     pub without: BTreeSet<Name>,
     /// Disks of its backup that get other names, because newer disks have theirs.
     pub namesakes: BTreeSet<Name>,
+    /// MAC addresses that the state gives to it, and a newer backup to another VM.
+    pub lost_macs: BTreeMap<Mac, Name>,
     /// Its disks that come from other backups, by their volumes.
     pub attach: BTreeMap<Uid, Disk>,
 }
@@ -163,6 +165,7 @@ impl<'a> Planner<'a> {
         }
         let mut contents = Contents::default();
         self.add_vms(&index, &mut contents).await?;
+        self.pass_macs_on(&mut contents.vms).await?;
         volumes::add(self, &index, &mut contents).await?;
         if !self.tags.is_empty() {
             self.select(&mut contents);
@@ -303,11 +306,34 @@ impl<'a> Planner<'a> {
                 needs: BTreeSet::new(),
                 without: BTreeSet::new(),
                 namesakes: BTreeSet::new(),
+                lost_macs: BTreeMap::new(),
                 attach: BTreeMap::new(),
             });
         }
         let Contents { vms, left, .. } = contents;
         self.keep_last_namesakes(vms, |vm| &vm.item, left);
+        Ok(())
+    }
+
+    /// A backup that is newer than the state knows better whose MAC addresses are.
+    async fn pass_macs_on(&self, vms: &mut [VmItem]) -> Result<(), Status> {
+        let old = &self.saved.world;
+        for newer in Vec::from_iter(vms.iter().map(|vm| vm.item.clone())) {
+            let Some(backup) = newer.backup.as_ref().filter(|backup| self.is_after_state(backup)) else {
+                continue;
+            };
+            let nics = self.spec(backup).await?.map(|spec| spec.nics).unwrap_or_default();
+            for mac in nics.iter().filter_map(|nic| nic.mac) {
+                let Some(user) = old.mac_user(mac).and_then(|user| old.vms.get(user)) else { continue };
+                let has_older_backup = |vm: &&mut VmItem| {
+                    vm.item.uid == user.uid()
+                        && vm.item.backup.as_ref().is_some_and(|own| time_of(own) < time_of(backup))
+                };
+                if let Some(earlier) = vms.iter_mut().find(has_older_backup) {
+                    earlier.lost_macs.insert(mac, newer.name.clone());
+                }
+            }
+        }
         Ok(())
     }
 

@@ -194,6 +194,7 @@ impl Run<'_> {
         options.volumes = present.collect::<BTreeMap<_, _>>();
         options.without.clone_from(&vm.without);
         options.namesakes.clone_from(&vm.namesakes);
+        options.lost_macs.clone_from(&vm.lost_macs);
         for (uid, disk) in &vm.attach {
             // A test must not write to a volume that stays.
             match options.volumes.get(uid).filter(|_| self.restore.rehearsal.is_none()) {
