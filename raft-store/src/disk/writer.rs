@@ -259,6 +259,8 @@ mod tests {
                 if last == ENTRIES {
                     return reads;
                 }
+                // Otherwise this thread takes the lock again before the other one has woken up.
+                parking_lot::MutexGuard::unlock_fair(shown);
             }
         });
         let entry = Bytes::from(vec![b'x'; 4096]);
