@@ -71,7 +71,7 @@ pub fn balance(world: &World, tired: &BTreeSet<Name>) -> Vec<Step> {
     }
     let candidates = |room: &Room<'_>| {
         let rested = world.vms_placed_on(room.name).filter(|vm| !tired.contains(&vm.meta.name));
-        rested.map(|vm| Candidate { vm, may_move: OnceCell::new() }).collect()
+        rested.map(|vm| Candidate::new(vm, OnceCell::new())).collect()
     };
     let candidates = table.rooms.iter().map(candidates).collect();
     let mut plan = Balancing { world, table, candidates, steps: Vec::new() };
@@ -116,10 +116,16 @@ pub(super) fn is_settled(world: &World, vm: &Vm) -> bool {
 #[derive(Clone)]
 struct Candidate<'w> {
     vm: &'w Vm,
+    /// Each step reads this of all VMs of a node, so it is here and not behind `vm`.
+    memory_mib: u64,
     may_move: OnceCell<bool>,
 }
 
-impl Candidate<'_> {
+impl<'w> Candidate<'w> {
+    fn new(vm: &'w Vm, may_move: OnceCell<bool>) -> Self {
+        Candidate { vm, memory_mib: Usage::of(vm).memory_mib, may_move }
+    }
+
     fn may_move(&self, world: &World) -> bool {
         *self.may_move.get_or_init(|| may_move(world, self.vm))
     }
@@ -136,8 +142,8 @@ struct Balancing<'w> {
 
 impl<'w> Balancing<'w> {
     fn add(&mut self, vm: &'w Vm, from: usize, to: usize, gain: Gain) {
-        self.candidates[from].retain(|other| other.vm.uid() != vm.uid());
-        self.candidates[to].push(Candidate { vm, may_move: OnceCell::from(true) });
+        self.candidates[from].retain(|other| !std::ptr::eq(other.vm, vm));
+        self.candidates[to].push(Candidate::new(vm, OnceCell::from(true)));
         let (from, to) = (self.table.rooms[from].name.clone(), self.table.rooms[to].name.clone());
         self.table.send(vm, &to);
         self.steps.push(Step { vm: vm.meta.name.clone(), from, to, gain });
@@ -211,6 +217,12 @@ impl<'w> Balancing<'w> {
         let table = &self.table;
         let mut best: Option<(u64, &Vm, Gain)> = None;
         for candidate in &self.candidates[from] {
+            let worth = worth(candidate.memory_mib, &table.rooms[from], &table.rooms[to]);
+            let Some((lowered, gain)) =
+                worth.filter(|(lowered, _)| best.as_ref().is_none_or(|best| *lowered > best.0))
+            else {
+                continue;
+            };
             let vm = candidate.vm;
             if vm.spec.home.as_ref() == Some(table.rooms[from].name) || vm.migrated_from.is_some() {
                 continue;
@@ -219,12 +231,6 @@ impl<'w> Balancing<'w> {
             if vm.spec.migration_method == MigrationMethod::Shutdown {
                 continue;
             }
-            let worth = worth(vm, &table.rooms[from], &table.rooms[to]);
-            let Some((lowered, gain)) =
-                worth.filter(|(lowered, _)| best.as_ref().is_none_or(|best| *lowered > best.0))
-            else {
-                continue;
-            };
             if !candidate.may_move(self.world) {
                 continue;
             }
@@ -242,8 +248,7 @@ impl<'w> Balancing<'w> {
 
 /// How much lower the memory use of the fuller of the two nodes will be. None: the step is not worthwhile. Each step makes the
 /// fuller node less full, and the other one less full than the first was before. Therefore the steps come to an end.
-fn worth(vm: &Vm, from: &Room<'_>, to: &Room<'_>) -> Option<(u64, Gain)> {
-    let takes = Usage::of(vm).memory_mib;
+fn worth(takes: u64, from: &Room<'_>, to: &Room<'_>) -> Option<(u64, Gain)> {
     let from_used = from.usage.memory_mib;
     let to_used = to.usage.memory_mib;
     let from = [from.load(from_used), from.load(from_used.saturating_sub(takes))];

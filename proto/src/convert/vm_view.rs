@@ -37,21 +37,20 @@ pub fn encode_vm_view(world: &World, vm: &Vm, stored: Option<&Bytes>, out: &mut 
 /// On the wire, a `Vm` that has only a spec.
 #[derive(Message)]
 struct EncodedSpec {
-    #[prost(bytes = "bytes", tag = "2")]
-    spec: Bytes,
+    #[prost(message, optional, tag = "2")]
+    spec: Option<NewestField>,
 }
 
 /// On the wire, a `VmSpec` that has only `os`. That is the newest of the fields that are stored even with their default.
 #[derive(Message)]
 struct NewestField {
-    #[prost(bytes = "bytes", tag = "21")]
-    os: Bytes,
+    #[prost(bytes = "vec", tag = "21")]
+    os: Vec<u8>,
 }
 
 /// False: an older version stored the spec, without defaults that the API shows.
-fn has_all_defaults(stored: &Bytes) -> bool {
-    let newest = EncodedSpec::decode(stored.clone()).and_then(|found| NewestField::decode(found.spec));
-    newest.is_ok_and(|newest| !newest.os.is_empty())
+fn has_all_defaults(stored: &[u8]) -> bool {
+    EncodedSpec::decode(stored).is_ok_and(|found| found.spec.is_some_and(|newest| !newest.os.is_empty()))
 }
 
 /// Sets the fields that are never stored.
