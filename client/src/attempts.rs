@@ -79,8 +79,7 @@ impl Shared {
                     }
                 };
                 let may_retry = self.retry_busy && matches!(payload, Payload::Message(_));
-                // The last attempt needs time too.
-                if !may_retry || !is_busy(&response) || Instant::now() + pause * 2 >= deadline.at() {
+                if !may_retry || !is_busy(&response) || !deadline.has_time_after(pause) {
                     return Ok(response);
                 }
                 busy.store(true, Ordering::Relaxed);
@@ -165,7 +164,7 @@ impl Shared {
                 let pause =
                     if attempts.is_hopeless() { None } else { Some(attempts.next_round(rand::random())) };
                 match pause {
-                    Some(pause) if Instant::now() + pause < deadline.at() => sleep(pause).await,
+                    Some(pause) if deadline.has_time_after(pause) => sleep(pause).await,
                     Some(_) | None => return Err(attempts.failure(deadline.budget)),
                 }
                 continue;

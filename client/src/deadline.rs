@@ -22,6 +22,11 @@ impl Deadline {
         *self.at.lock()
     }
 
+    /// Whether another attempt can follow this pause. It needs time too: one that is cut off would hide the reasons of the earlier ones.
+    pub fn has_time_after(&self, pause: Duration) -> bool {
+        Instant::now() + pause * 2 < self.at()
+    }
+
     /// A coordinator is working on the call.
     pub fn extend(&self) {
         *self.at.lock() = self.limit.min(Instant::now() + self.budget);

@@ -168,7 +168,8 @@ class Coordinators:
             if address is None:
                 pause = min(BACK_OFF_MAX, BACK_OFF_FIRST * 2 ** min(rounds, 8)) * random.uniform(0.5, 1)
                 hopeless = all(trouble.untrusted for trouble in troubles.values())
-                if hopeless or time.monotonic() + pause >= deadline.at:
+                # An attempt that is cut off would hide the reasons of the earlier ones.
+                if hopeless or time.monotonic() + 2 * pause >= deadline.at:
                     raise _failure(troubles, deadline.budget)
                 time.sleep(pause)
                 rounds += 1
