@@ -162,13 +162,14 @@ NEXTEST := $(NO_JOBS) $(AS_USER) $(CARGO) nextest
 nextest = $(NEXTEST) run --locked --workspace --profile $(1) $(if $(K),--no-tests pass '$(K)') \
 	$(if $(2),--config 'target."cfg(unix)".runner = "$(strip $(2))"')
 # Cargo runs as the user, and tests that create hosts as root.
-SUDO_RUNNER := $(if $(AS_ROOT)$(SUDO_UID),sudo -E)
+# With root's HOME, the tests find the Debian roots that plain sudo has built.
+SUDO_RUNNER := $(if $(AS_ROOT)$(SUDO_UID),sudo -E env -u XDG_CACHE_HOME HOME=/root)
 # nextest's progress bar would erase sudo's prompt.
 ASK_PASSWORD := $(if $(SUDO_RUNNER),$(AS_USER) sudo true;)
 # The store's tests need a real fsync, and Debian 13 has /tmp in memory.
 ON_DISK := $(SUDO_RUNNER) env TMPDIR=/var/tmp
 # With the user's HOME, Chromium would create root's files there.
-PYTEST := $(NO_JOBS) $(if $(AS_ROOT),sudo -E env HOME=/root "PATH=$(PATH)") $(PYTHON) -m pytest
+PYTEST := $(NO_JOBS) $(if $(AS_ROOT),sudo -E env -u XDG_CACHE_HOME HOME=/root "PATH=$(PATH)") $(PYTHON) -m pytest
 SERIAL_MAKE := $(NO_JOBS) $(MAKE)
 PHASES := $(TARGET)/phases.txt
 JUNIT := $(TARGET)/pytest.xml $(TARGET)/pytest-hosts.xml $(patsubst %,target/nextest/%/junit.xml,pure system timing)
