@@ -45,6 +45,8 @@ def test_stories(seed):
             print(output)
 
 
+# A range needs about half an hour of CPU time.
+@pytest.mark.timeout(3600)
 @seed_ranges(setting("PVC_AGES_SEED", 1), math.ceil(setting("PVC_AGE_HOURS", 1_000_000) / NODE_HOURS_OF_A_SEED), each=100)
 def test_ages(seeds):
     run_script(SIMULATOR, "ages", "--seed", seeds.start, "--node-hours", len(seeds) * NODE_HOURS_OF_A_SEED, "--jobs", JOBS)
