@@ -191,7 +191,9 @@ async fn has_mark(bench: &Bench, volume: &str) {
 async fn it_reads_its_seed(bench: &Bench) {
     let said = eventually("what its seed disk says", BOOTED, async || {
         let log = bench.pvc(&["vm", "log", "img1"]).await;
-        log.contains("seed meta-data:").then_some(log)
+        // The console shows a line while the guest still writes it.
+        let is_whole = log.split_once("seed meta-data:")?.1.trim_end().contains('\n');
+        is_whole.then_some(log)
     })
     .await;
     assert!(said.contains("local-hostname: 'img1'") && said.contains(SSH_KEY), "{said}");
