@@ -5,6 +5,7 @@
 
 use pvc_model::network::host::HostPlan;
 
+use super::routed::TO_RULES_OUT;
 use super::table::{NftRule, Set, Table};
 
 const TO_API: &str = "ip daddr . tcp dport @api4";
@@ -38,10 +39,10 @@ pub fn add(plan: &HostPlan, table: &mut Table) -> ManagementRules {
     }
     let sets = [("management", bridges), ("management4", subnets), ("api4", api)];
     table.sets.extend(sets.map(|(name, set)| (name.to_owned(), set)));
-    let direct = NftRule::new(format!("iifname @management {TO_API}"), "accept");
+    let direct = |verdict| NftRule::new(format!("iifname @management {TO_API}"), verdict);
     ManagementRules {
-        forward: vec![direct.clone(), NftRule::new("iifname @management", "counter drop")],
-        direct_input: vec![direct],
+        forward: vec![direct(TO_RULES_OUT), NftRule::new("iifname @management", "counter drop")],
+        direct_input: vec![direct("accept")],
         routed_input: vec![NftRule::new(format!("ip saddr @management4 {TO_API}"), "accept")],
     }
 }

@@ -8,7 +8,7 @@
 //!                                   └▶ v6-1001 ─▶ na-1001
 //! ```
 //! The addresses of the NICs are in sets (`macs`, `owned4`, `owned6`), so a new or ended lease changes only one
-//! element.
+//! element. Most frames never enter these chains: [`shortcuts`] accepts them with one lookup.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Display;
@@ -34,6 +34,8 @@ const OUTSIDE_OWNED: &str = "owned";
 const DHCP: &str = "dhcp";
 /// The chain that keeps guests outside managed networks out of the hosts' tunnels.
 const TUNNELS: &str = "tunnels";
+/// What precedes the address in the keys of `owned4` and `owned6`.
+const SENDER: &str = "iifname . ether saddr";
 
 /// The source addresses of one family that a network accepts from its guests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,8 +67,8 @@ pub fn table(plan: &HostPlan) -> Table {
     let mut devices = Set::map("type ifname : verdict");
     let mut unmanaged = Set::of("type ifname");
     let mut macs = Set::of("type ifname . ether_addr");
-    let mut owned_v4 = Set::of("type ifname . ipv4_addr");
-    let mut owned_v6 = Set::of("type ifname . ipv6_addr");
+    let mut owned_v4 = Set::of("type ifname . ether_addr . ipv4_addr");
+    let mut owned_v6 = Set::of("type ifname . ether_addr . ipv6_addr");
     // The target address of a neighbour advertisement. This version of nft has no name for that field.
     let mut targets = Set::of("typeof iifname . @th,64,128");
     // The client's MAC address in a DHCP message (RFC 2131 section 2).
@@ -91,19 +93,21 @@ pub fn table(plan: &HostPlan) -> Table {
         if managed.is_none() {
             unmanaged.insert(device.clone());
         }
-        if !port.spoof_check {
+        if !port.spoof_check || plan.blocked_nics.contains(&port.mac) {
             continue;
         }
-        macs.insert(format!("{device} . {}", port.mac));
+        let sender = format!("{device} . {}", port.mac);
+        macs.insert(sender.clone());
         chaddrs.insert(format!("{device} . 0x{}", port.mac.to_string().replace(':', "")));
         let rules = managed.or((!port.addresses.is_empty()).then_some(&given));
         let chain = rules.map_or(OUTSIDE.to_owned(), |rules| format!("net-{}", rules.name));
         devices.elements.insert(device.clone(), format!("goto {chain}"));
-        for address in owned.by(port) {
+        let gateways = rules.map_or(&[][..], |rules| &rules.gateways);
+        for address in owned.by(port).into_iter().filter(|address| !gateways.contains(address)) {
             match address {
-                IpAddr::V4(v4) => owned_v4.insert(format!("{device} . {v4}")),
+                IpAddr::V4(v4) => owned_v4.insert(format!("{sender} . {v4}")),
                 IpAddr::V6(v6) => {
-                    owned_v6.insert(format!("{device} . {v6}"));
+                    owned_v6.insert(format!("{sender} . {v6}"));
                     targets.insert(format!("{device} . 0x{:032x}", v6.to_bits()));
                 }
             }
@@ -135,8 +139,20 @@ pub fn table(plan: &HostPlan) -> Table {
         NftRule::new("iifname @unmanaged", format!("jump {TUNNELS}")),
         NftRule::new("iifname vmap @nics", ""),
     ];
-    table.chains.insert("prerouting".to_owned(), Chain::hooked(HOOK, begin));
+    table.chains.insert("prerouting".to_owned(), Chain::hooked(HOOK, [shortcuts(), begin].concat()));
     table
+}
+
+/// Accepts only frames that the other chains would accept too. So it leaves out each port and protocol that these look at.
+fn shortcuts() -> Vec<NftRule> {
+    // A range, because nft 1.0.6 merges `sport != 67 dport != 67` into one comparison, which excludes only that pair.
+    let plain_v4 = format!("ether type 0x0800 th sport != 67-68 th dport != 67 th dport != {VXLAN_PORT}");
+    let plain_v6 = "ether type 0x86dd meta l4proto != 58 th sport != 547";
+    vec![
+        NftRule::new("iifname != \"nic*\"", "accept"),
+        NftRule::new(format!("{plain_v4} {SENDER} . ip saddr @owned4"), "accept"),
+        NftRule::new(format!("{plain_v6} {SENDER} . ip6 saddr @owned6"), "accept"),
+    ]
 }
 
 /// The owners of the addresses.
@@ -324,7 +340,7 @@ impl<'a> Rules<'a> {
 
     /// Accepts packets whose `field` has an address that the NIC may use, and drops all others of this family.
     fn sources(&self, v4: bool, field: &str, owned: &str, what: &str) -> Vec<NftRule> {
-        let mut rules = vec![NftRule::new(format!("iifname . {field} @{owned}"), "accept")];
+        let mut rules = vec![NftRule::new(format!("{SENDER} . {field} @{owned}"), "accept")];
         match if v4 { self.v4 } else { self.v6 } {
             Sources::Any => return vec![NftRule::new("", "accept")],
             Sources::Owned => {}

@@ -3,13 +3,15 @@
 //!
 //! ```text
 //! forward-guard   drops packets of unknown bridges, and packets from client networks to hosts
-//! forward-out     by the source bridge: the network's rules "out"        ─┐ separate base chains, so an "accept" in one
-//! forward-in      by the destination bridge: the network's rules "in"    ─┘ of them does not skip the others
+//! └▶ forward-out  by the source bridge: the network's rules "out"
+//! forward-in      by the destination bridge: the network's rules "in". A base chain, so an "accept" in the others does not skip it
 //! input           allows the services of a gateway, and nothing else on the host
 //! nat-*           only if a network needs them: see [`super::translation`]
 //! ```
 //! The table does not depend on which coordinator has the gateways, so a hand-over does not change it. A hypervisor does
 //! not route, and drops such packets.
+//!
+//! A lookup in a set costs several times as much as a comparison. So comparisons come first in a rule, and known flows early in a chain.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -34,6 +36,9 @@ const DNS_RATE: &str = "500/second burst 1000";
 /// Packets that stay within one network are not filtered here. If the host's br_netfilter is on, frames between guests
 /// also pass these chains, although they are not routed.
 const SWITCHED: &str = "iifname . oifname @switched";
+const ROUTED: &str = "iifname . oifname != @switched";
+/// The verdict for a packet that has passed the guards.
+pub const TO_RULES_OUT: &str = "goto forward-out";
 
 /// The rest of the site, as far as the firewall must know it.
 #[derive(Clone, Debug, Default)]
@@ -88,7 +93,6 @@ pub fn table(plan: &HostPlan, around: &Around, rules: &Chains) -> Table {
 }
 
 const FORWARD_GUARD: &str = "type filter hook forward priority filter - 3";
-const FORWARD_OUT: &str = "type filter hook forward priority filter - 2";
 const FORWARD_IN: &str = "type filter hook forward priority filter - 1";
 const INPUT: &str = "type filter hook input priority filter - 1";
 
@@ -137,13 +141,21 @@ fn coordinator(plan: &HostPlan, around: &Around, rules: &Chains, table: &mut Tab
     let mut forward_guard = [forward_guard(around, &management), guards.forward].concat();
     forward_guard.extend(tunnel_packets_of_guests(plan));
     forward_guard.extend(routed_tunnel_packets(plan, around));
+    forward_guard.push(NftRule::new("", TO_RULES_OUT));
+    let forward_out = vec![NftRule::new("iifname vmap @from-network", "")];
+    let forward_in = vec![
+        NftRule::new(KNOWN_FLOWS, "accept"),
+        NftRule::new(SWITCHED, "accept"),
+        NftRule::new("oifname vmap @to-network", ""),
+    ];
     let mut first = vec![NftRule::new("iifname \"lo\"", "accept")];
+    first.extend(tunnel_packets_of_hosts(plan, around));
     first.extend(stray_tunnel_packets(plan, around));
     let input = [first, guards.input, input(around, management)].concat();
     let chains = [
         ("forward-guard", Chain::hooked(FORWARD_GUARD, forward_guard)),
-        ("forward-out", Chain::hooked(FORWARD_OUT, by_network("iifname vmap @from-network"))),
-        ("forward-in", Chain::hooked(FORWARD_IN, by_network("oifname vmap @to-network"))),
+        ("forward-out", Chain::of(forward_out)),
+        ("forward-in", Chain::hooked(FORWARD_IN, forward_in)),
         ("input", Chain::hooked(INPUT, input)),
         ("clients", Chain::of(clients_of_the_host())),
         ("services", Chain::of(services())),
@@ -155,17 +167,18 @@ fn coordinator(plan: &HostPlan, around: &Around, rules: &Chains, table: &mut Tab
 
 fn forward_guard(around: &Around, management: &ManagementRules) -> Vec<NftRule> {
     let first = vec![
-        NftRule::new(SWITCHED, "accept"),
-        NftRule::new(format!("{} iifname != @known", around.any_client("iifname")), "counter drop"),
-        NftRule::new(format!("{} oifname != @known", around.any_client("oifname")), "counter drop"),
+        // Also within known flows: a guest of a bridged network can forge their addresses.
+        NftRule::new(format!("{} iifname != @known {ROUTED}", around.any_client("iifname")), "counter drop"),
         // A guest that ignores the MTU of its network would lose its large segments, without any ICMP.
-        NftRule::new("tcp flags syn iifname @known", CLAMP_MSS),
-        NftRule::new("tcp flags syn oifname @known", CLAMP_MSS),
+        NftRule::new(format!("tcp flags syn iifname @known {ROUTED}"), CLAMP_MSS),
+        NftRule::new(format!("tcp flags syn oifname @known {ROUTED}"), CLAMP_MSS),
         NftRule::new(KNOWN_FLOWS, "accept"),
+        NftRule::new(SWITCHED, "accept"),
+        NftRule::new(format!("{} oifname != @known", around.any_client("oifname")), "counter drop"),
     ];
     let hosts = vec![
-        NftRule::new("iifname @known ip daddr @hosts4", "counter drop"),
-        NftRule::new("iifname @known ip6 daddr @hosts6", "counter drop"),
+        NftRule::new("ip daddr @hosts4 iifname @known", "counter drop"),
+        NftRule::new("ip6 daddr @hosts6 iifname @known", "counter drop"),
     ];
     [first, management.forward.clone(), hosts].concat()
 }
@@ -187,6 +200,14 @@ fn tunnel_ends(plan: &HostPlan, own: IpAddr) -> String {
     acl::one_of(&Vec::from_iter(ends))
 }
 
+/// A shortcut: the rest of the chain `input` accepts these too.
+fn tunnel_packets_of_hosts(plan: &HostPlan, around: &Around) -> Option<NftRule> {
+    let own = around.tunnel_end.filter(IpAddr::is_ipv4)?;
+    let ends = tunnel_ends(plan, own);
+    let matches = format!("udp dport {VXLAN_PORT} iifname != \"vmbr*\" ip daddr {own} ip saddr {ends}");
+    Some(NftRule::new(matches, "accept"))
+}
+
 /// The kernel takes VXLAN packets from everybody and at every address of the host, and puts their frames into the network, past all rules.
 fn stray_tunnel_packets(plan: &HostPlan, around: &Around) -> Vec<NftRule> {
     let (Some(own), Some(packets)) = (around.tunnel_end.filter(IpAddr::is_ipv4), tunnel_packets(plan)) else {
@@ -195,7 +216,7 @@ fn stray_tunnel_packets(plan: &HostPlan, around: &Around) -> Vec<NftRule> {
     let mut rules = vec![NftRule::new(format!("ip daddr != {own} {packets}"), "counter drop")];
     // A coordinator of an older release names no hypervisors to a hypervisor, not even itself.
     if plan.gateway_role.is_coordinator() || !plan.hypervisors.is_empty() {
-        rules.push(NftRule::new(format!("ip saddr != {} {packets}", tunnel_ends(plan, own)), "counter drop"));
+        rules.push(NftRule::new(format!("{packets} ip saddr != {}", tunnel_ends(plan, own)), "counter drop"));
     }
     rules
 }
@@ -203,7 +224,7 @@ fn stray_tunnel_packets(plan: &HostPlan, around: &Around) -> Vec<NftRule> {
 /// Hosts do not reach each other through a coordinator, so the source of such a packet is foreign or forged.
 fn routed_tunnel_packets(plan: &HostPlan, around: &Around) -> Option<NftRule> {
     let ends = tunnel_ends(plan, around.tunnel_end.filter(IpAddr::is_ipv4)?);
-    Some(NftRule::new(format!("ip daddr {ends} {}", tunnel_packets(plan)?), "counter drop"))
+    Some(NftRule::new(format!("{} ip daddr {ends}", tunnel_packets(plan)?), "counter drop"))
 }
 
 /// On a site with only one network, guests reach the ends of the hypervisors' tunnels.
@@ -211,19 +232,15 @@ fn tunnel_packets_of_guests(plan: &HostPlan) -> Option<NftRule> {
     let ends: Vec<IpNet> =
         plan.hypervisors.iter().map(|(_, end)| *end).filter(IpAddr::is_ipv4).map(IpNet::from).collect();
     let to_hypervisor = intervals::addresses("daddr", &ends, Meanwhile::MatchesAll)?;
-    Some(NftRule::new(format!("iifname @known {to_hypervisor} udp dport {VXLAN_PORT}"), "counter drop"))
-}
-
-fn by_network(lookup: &str) -> Vec<NftRule> {
-    vec![NftRule::new(SWITCHED, "accept"), NftRule::new(KNOWN_FLOWS, "accept"), NftRule::new(lookup, "")]
+    Some(NftRule::new(format!("udp dport {VXLAN_PORT} iifname @known {to_hypervisor}"), "counter drop"))
 }
 
 /// Clients are recognised by their bridge. If they arrive on another device, through another coordinator or the site's
 /// routers, they are recognised by their addresses.
 fn input(around: &Around, management: ManagementRules) -> Vec<NftRule> {
     let mut rules = vec![
-        NftRule::new("iifname @known udp dport { 67, 547 }", "jump dhcp-rate"),
-        NftRule::new("iifname @known meta l4proto { tcp, udp } th dport 53", "jump dns-rate"),
+        NftRule::new("udp dport { 67, 547 } iifname @known", "jump dhcp-rate"),
+        NftRule::new("th dport 53 meta l4proto { tcp, udp } iifname @known", "jump dns-rate"),
         NftRule::new(KNOWN_FLOWS, "accept"),
     ];
     rules.extend(management.direct_input);

@@ -110,6 +110,9 @@ fn a_management_network_reaches_the_api_and_nothing_else() {
         assert!(lab.first.connects(to, NEVER).is_none(), "{to}");
     }
     assert!(lab.outside.connects("10.1.0.7:7741", SOON).is_some(), "its VMs can be called");
+    managed(Arc::make_mut(&mut plan.networks[0])).acl.rules = vec![crate::plans::rule("out 1 any drop")];
+    lab.host.firewall(site()).reconcile(&plan);
+    assert!(lab.first.connects(api[1], NEVER).is_none(), "the network's rules count too");
 }
 
 #[test]

@@ -229,6 +229,29 @@ fn a_guest_is_no_server_and_no_router() {
 }
 
 #[test]
+fn a_guests_own_addresses_allow_no_forbidden_frame() {
+    let Some(lab) = Lab::new() else { return };
+    let (own_v4, own_v6) = (v4("10.1.0.7"), v6("2001:db8:1::7"));
+    let plain_v4 = Frame::udp4(mac(GUEST), (own_v4, 4000), (Ipv4Addr::BROADCAST, 4000));
+    let plain_v6 = Frame::udp6(mac(GUEST), (own_v6, 4000), (ALL_NODES, 4000));
+    let forbidden = [
+        plain_v4.clone().tagged(7),
+        plain_v6.clone().tagged(7),
+        Frame::udp6(mac(9), (own_v6, 4000), (ALL_NODES, 4000)),
+        Frame::udp6(mac(GUEST), (own_v6, 547), (ALL_NODES, 546)),
+        Frame::router_advertisement(mac(GUEST), own_v6),
+        Frame::neighbour_advertisement(mac(GUEST), own_v6, v6("2001:db8:1::8")),
+    ];
+    assert!(forbidden.iter().all(|frame| lab.passes(frame)), "without the firewall all goes through");
+    let leases = ["10.1.0.7", "2001:db8:1::7"];
+    lab.apply(&with_guest(Some(("10.1.0.0/24", true)), Some(("2001:db8:1::/64", true)), &leases));
+    assert!(lab.passes(&plain_v4) && lab.passes(&plain_v6));
+    for frame in &forbidden {
+        assert!(!lab.passes(frame), "{frame:?}");
+    }
+}
+
+#[test]
 fn outside_of_managed_networks_the_mac_is_looked_at() {
     let Some(lab) = Lab::new() else { return };
     let stranger = Mac([0x52, 0x54, 0, 0, 9, 9]);
@@ -268,6 +291,11 @@ fn outside_of_managed_networks_a_guest_sends_no_vxlan_as_a_host() {
         let own = udp("10.255.0.77", 4789);
         assert!(lab.passes(&own) && lab.passes(&own.tagged(7).tagged(8)), "a tunnel of the guest");
     }
+    plan.ports[0].spoof_check = true;
+    plan.ports[0].addresses = vec![address("10.255.0.4")];
+    lab.apply(&plan);
+    assert!(lab.passes(&udp("10.255.0.4", 4000)));
+    assert!(!lab.passes(&udp("10.255.0.4", 4789)), "also if the VM was given that address");
 
     // A cluster of guests may have the addresses of this one.
     let mut nested = with_guest(None, None, &[]);
