@@ -9,8 +9,10 @@ port, and `qemu-img bench` that of QEMU's disk.
 
 import contextlib
 import json
+import operator
 import os
 import re
+import resource
 import signal
 import statistics
 import sys
@@ -25,22 +27,25 @@ from rig.paths import LOGS
 from rig.process import command, pvc, run, wait_for
 
 RUNS = 9
-DISK_RUNS = 3
 PACKETS = 20_000
 PACKET_GOAL = 1.2
 DISK_GOAL = 1.1
 FURTHER_VMS = 13
 RULES = 2000
-# The kernel forwards a packet within the call that sends it.
+BURST = 200
+# The kernel forwards a packet within the call that sends it. The machine's speed changes from one second to the next, so each
+# burst is measured against one over the guest's own loopback, which meets no table.
 SENDER = """
-import socket, sys, time
+import socket, statistics, sys, time
 sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 sender.bind(("", 9))
-send, packet, target = sender.sendto, bytes(64), (sys.argv[1], 9)
-began = time.thread_time()
-for _ in range(int(sys.argv[2])):
-    send(packet, target)
-print(time.thread_time() - began)
+def burst(address):
+    send, packet, target = sender.sendto, bytes(64), (address, 9)
+    began = time.thread_time()
+    for _ in range(int(sys.argv[2])):
+        send(packet, target)
+    return time.thread_time() - began
+print(statistics.median(burst(sys.argv[1]) / burst("127.0.0.1") for _ in range(int(sys.argv[3]))))
 """
 
 
@@ -73,6 +78,7 @@ def replace_by_namespace(hosts: Cluster, endpoint: Endpoint, mac: str) -> None:
         f"ip link delete {port}",
         f"ip netns add {name}",
         f"ip link add {port} master vmbr{endpoint.vni} up type veth peer eth0 address {mac} netns {name}",
+        f"ip -n {name} link set lo up",
         f"ip -n {name} link set eth0 up",
         f"ip -n {name} address add {endpoint.address}/24 dev eth0",
         f"ip -n {name} route add default via 10.{endpoint.vni}.0.1",
@@ -93,7 +99,9 @@ def frozen(hosts: Cluster) -> Iterator[None]:
             os.kill(pid, signal.SIGCONT)
 
 
-def packet_seconds(hosts: Cluster, source: Endpoint, target: Endpoint) -> float:
+def packet_cost(hosts: Cluster, source: Endpoint, target: Endpoint) -> float:
+    """The CPU time of a packet, as a multiple of one over loopback."""
+
     def received() -> int:
         (link,) = json.loads(on(hosts, target.host, "ip", "-n", target.vm, "-j", "-s", "link", "show", "eth0"))
         return int(link["stats64"]["rx"]["packets"])
@@ -103,27 +111,26 @@ def packet_seconds(hosts: Cluster, source: Endpoint, target: Endpoint) -> float:
 
     wait_for("the path", lambda: inside(source, "ping", "-c1", "-W1", target.address), within=30)
     if target.answers:
-        inside(target, "/usr/bin/python3", "-c", SENDER, source.address, "1")
+        inside(target, "/usr/bin/python3", "-c", SENDER, source.address, "1", "1")
     before = received()
-    seconds = float(inside(source, "/usr/bin/python3", "-c", SENDER, target.address, str(PACKETS)))
+    cost = float(inside(source, "/usr/bin/python3", "-c", SENDER, target.address, str(BURST), str(PACKETS // BURST)))
     assert received() - before >= PACKETS * 0.99, "packets were lost"
-    return seconds / PACKETS
+    return cost
 
 
 def compare_paths(hosts: Cluster, source: Endpoint, targets: dict[str, Endpoint]) -> dict[str, float]:
     tables = {host: on(hosts, host, "nft", "list", "ruleset") for host in hosts.daemons()}
     ratios: dict[str, list[float]] = {path: [] for path in targets}
-    bare_seconds: dict[str, list[float]] = {path: [] for path in targets}
     for _ in range(RUNS):
         for path, target in targets.items():
             involved = {source.host, target.host}
             for host in involved:
                 on(hosts, host, "nft", "flush", "ruleset")
-            bare_seconds[path].append(packet_seconds(hosts, source, target))
+            bare = packet_cost(hosts, source, target)
             for host in involved:
                 on(hosts, host, "nft", "-f", "-", text=tables[host])
-            ratios[path].append(packet_seconds(hosts, source, target) / bare_seconds[path][-1])
-    print("the bare paths:", ", ".join(f"{path} {statistics.median(runs) * 1e6:.1f} µs" for path, runs in bare_seconds.items()))
+            ratios[path].append(packet_cost(hosts, source, target) / bare)
+    print("single runs:", ", ".join(f"{path} {min(runs):.2f} to {max(runs):.2f}" for path, runs in ratios.items()))
     return {path: statistics.median(measured) for path, measured in ratios.items()}
 
 
@@ -167,24 +174,27 @@ def packets(hosts: Cluster, is_full: bool) -> dict[str, float]:
 
 
 def child_seconds(line: str) -> float:
-    before = os.times()
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
     run(line)
-    after = os.times()
-    return after.children_user + after.children_system - before.children_user - before.children_system
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 
 
 def disk_ratio(image: str, own: str, others: list[str], requests: int) -> float:
     """The worst of reads and writes of 4 KiB at depths 1 and 32, each beside the best options for it."""
+    opening = statistics.median(child_seconds(f"qemu-img bench -f raw -c 1 {image}") for _ in range(RUNS))
+    # As guests do. Until the first flush, librbd's cache writes through.
+    writes = "-w --flush-interval 128"
     worst = 0.0
-    for load in ("-d 1", "-d 32", "-d 1 -w", "-d 32 -w"):
+    for load in ("-d 1", "-d 32", f"-d 1 {writes}", f"-d 32 {writes}"):
         seconds: dict[str, list[float]] = {options: [] for options in {own, *others}}
-        for _ in range(DISK_RUNS):
+        for _ in range(RUNS):
             for options, measured in seconds.items():
                 line = f"qemu-img bench -f raw -c {requests} -s 4096 -S 68k {load} {options} {image}"
-                measured.append(child_seconds(line) / requests)
-        medians = {options: statistics.median(measured) for options, measured in seconds.items()}
-        print(f"{load}:", ", ".join(f"{options}: {median * 1e6:.0f} µs" for options, median in sorted(medians.items())), flush=True)
-        worst = max(worst, medians[own] / min(medians.values()))
+                measured.append(child_seconds(line) - opening)
+        ratios = {options: statistics.median(map(operator.truediv, seconds[own], runs)) for options, runs in seconds.items()}
+        print(f"{load}:", ", ".join(f"{ratio:.2f}× {options}" for options, ratio in sorted(ratios.items()) if options != own), flush=True)
+        worst = max(worst, *ratios.values())
     return worst
 
 
@@ -193,7 +203,7 @@ def disks(hosts: Cluster) -> dict[str, float]:
     ratios = {}
     in_directory = [f"-t none -i {io}" for io in ("native", "io_uring", "threads")]
     in_ceph = [f"-t {cache} -i threads" for cache in ("none", "writeback")]
-    for kind, pool, others, requests in [("directory", "shared", in_directory, 30_000), ("Ceph", "vms", in_ceph, 600)]:
+    for kind, pool, others, requests in [("directory", "shared", in_directory, 10_000), ("Ceph", "vms", in_ceph, 1_000)]:
         pvc(f"storage volume add {pool}-disk 256M --pool {pool}")
         pvc(f"vm create {pool} --memory 16M --disk {pool}-disk")
         (driver,) = ElementTree.fromstring(pvc(f"vm dump {pool}", text=True)).iterfind("devices/disk/driver")

@@ -14,17 +14,17 @@ STORED = {
     # Beside an empty repository.
     "unchanged VM at 20 TiB": 1.18,
     # Beside the same path without PVC's tables.
-    "bridged packets": 1.19,
-    "VXLAN packets": 1.28,
-    "routed packets": 1.11,
-    "unanswered packets": 1.46,
-    "bridged packets, full": 1.18,
-    "VXLAN packets, full": 1.38,
-    "routed packets, full": 1.38,
-    "unanswered packets, full": 1.49,
+    "bridged packets": 1.08,
+    "VXLAN packets": 1.18,
+    "routed packets": 1.21,
+    "unanswered packets": 1.3,
+    "bridged packets, full": 1.11,
+    "VXLAN packets, full": 1.19,
+    "routed packets, full": 1.21,
+    "unanswered packets, full": 1.38,
     # Beside QEMU's best options.
-    "disk in directory": 1.12,
-    "disk in Ceph": 1.28,
+    "disk in directory": 1.04,
+    "disk in Ceph": 1.11,
     # Seconds, beside the same starts by virsh.
     "VMs run again": 1.1,
 }
