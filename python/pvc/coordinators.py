@@ -168,8 +168,7 @@ class Coordinators:
             if address is None:
                 pause = min(BACK_OFF_MAX, BACK_OFF_FIRST * 2 ** min(rounds, 8)) * random.uniform(0.5, 1)
                 hopeless = all(trouble.untrusted for trouble in troubles.values())
-                # An attempt that is cut off would hide the reasons of the earlier ones.
-                if hopeless or time.monotonic() + 2 * pause >= deadline.at:
+                if hopeless or not deadline.has_time_after(pause):
                     raise _failure(troubles, deadline.budget)
                 time.sleep(pause)
                 rounds += 1
@@ -183,8 +182,7 @@ class Coordinators:
                 trouble = _Trouble.of(error)
                 if trouble is None:
                     refusal = of_rpc(error)
-                    # The last attempt needs time too.
-                    if refusal.rule != "busy" or once or time.monotonic() + 2 * busy_pause >= deadline.at:
+                    if refusal.rule != "busy" or once or not deadline.has_time_after(busy_pause):
                         raise refusal from None
                     time.sleep(busy_pause * random.uniform(0.5, 1))
                     busy_pause = min(BUSY_PAUSE_MAX, busy_pause * 2)

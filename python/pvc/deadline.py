@@ -11,6 +11,10 @@ class Deadline:
         self.at = time.monotonic() + budget
         self.limit = self.at + max(0, limit - budget)
 
+    def has_time_after(self, pause: float) -> bool:
+        """Whether another attempt can follow this pause. One that is cut off would hide the reasons of the earlier ones."""
+        return time.monotonic() + 2 * pause < self.at
+
     def extend(self) -> None:
         """A coordinator is working on the call."""
         self.at = min(self.limit, time.monotonic() + self.budget)
