@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tracing::Subscriber;
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::filter::{EnvFilter, filter_fn};
 use tracing_subscriber::fmt::MakeWriter;
@@ -114,23 +115,46 @@ impl Drop for Event<'_> {
 pub fn start() -> LogTail {
     let tail = LogTail::new();
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(LEVELS_DEFAULT));
-    let kept = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_writer(tail.clone());
-    // The audit log is only for admins.
-    let kept = kept.with_filter(filter_fn(|event| event.target() != pvc_coordinator::audit::TARGET));
     // systemd sets this variable if it has connected our stderr with the journal.
-    let journal = std::env::var_os("JOURNAL_STREAM").and_then(|_| Journal::connect().ok()).map(|journal| {
-        let plain = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_level(false);
-        plain.without_time().with_writer(journal)
-    });
-    let shown = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_writer(io::stderr);
-    let stderr = journal.is_none().then_some(shown);
-    tracing_subscriber::registry().with(filter).with(kept).with(journal).with(stderr).init();
+    let journal = std::env::var_os("JOURNAL_STREAM").and_then(|_| Journal::connect().ok());
+    subscriber(filter, tail.clone(), journal).init();
     tail
+}
+
+fn subscriber(filter: EnvFilter, tail: LogTail, journal: Option<Journal>) -> impl Subscriber {
+    let text = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false);
+    // The audit log is only for admins.
+    let is_public = filter_fn(|event| event.target() != pvc_coordinator::audit::TARGET);
+    let kept = text.with_writer(tail).with_filter(is_public);
+    let text = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false);
+    let shown = match journal {
+        Some(journal) => text.with_level(false).without_time().with_writer(journal).boxed(),
+        None => text.with_writer(io::stderr).boxed(),
+    };
+    // The levels come last. Below a layer with its own filter, they would be asked again at each `trace!` of every library.
+    tracing_subscriber::registry().with(kept).with(shown).with(filter)
 }
 
 #[cfg(test)]
 mod tests {
+    use tracing::level_filters::LevelFilter;
+
     use super::*;
+
+    #[test]
+    fn the_tail_has_neither_lower_levels_nor_the_audit_log() {
+        let tail = LogTail::new();
+        let subscriber = subscriber(EnvFilter::new(LEVELS_DEFAULT), tail.clone(), None);
+        assert_eq!(subscriber.max_level_hint(), Some(LevelFilter::INFO), "lower levels cost nothing");
+        tracing::subscriber::with_default(subscriber, || {
+            tracing::info!(target: pvc_coordinator::audit::TARGET, "for admins");
+            tracing::info!(target: "openraft", "of a library");
+            tracing::debug!("a detail");
+            tracing::info!("for all");
+        });
+        let text = String::from_utf8(tail.last(10).0).expect("text");
+        assert!(text.ends_with("INFO for all\n") && text.lines().count() == 1, "{text}");
+    }
 
     #[tokio::test]
     async fn the_tail_keeps_the_last_lines_and_follows() {
