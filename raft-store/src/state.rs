@@ -152,13 +152,7 @@ impl State {
             }
             outcomes.push(outcome);
         }
-        let events: Vec<Event> = touched
-            .into_iter()
-            .filter_map(|(key, old)| {
-                let new = self.entries.get(&key).cloned();
-                (old != new).then_some(Event { key, old, new })
-            })
-            .collect();
+        let events: Vec<Event> = touched.into_values().filter(|event| event.old != event.new).collect();
         let changes = (!events.is_empty()).then(|| Changes::new(revision, events));
         Ok(Step { applied: Applied::Outcomes(outcomes), changes, audited })
     }
@@ -168,7 +162,7 @@ impl State {
         transaction: Transaction,
         revision: Revision,
         age_ms: u64,
-        touched: &mut BTreeMap<Key, Option<Entry>>,
+        touched: &mut BTreeMap<Key, Event>,
     ) -> Outcome {
         let known = transaction.request_id.as_deref().and_then(|id| self.requests.get(id));
         if let Some(known) = known {
@@ -179,18 +173,19 @@ impl State {
                 return Outcome::Conflict { key: precondition.key().clone(), expected, actual };
             }
         }
+        let mut touch = |key: Key, old: Option<Entry>, new: Option<Entry>| {
+            touched.entry(key.clone()).or_insert(Event { key, old, new: None }).new = new;
+        };
         for (key, value) in transaction.puts {
-            let old = self.entries.get(&key);
-            touched.entry(key.clone()).or_insert_with(|| old.cloned());
-            let create_revision = old.map_or(revision, |old| old.create_revision);
+            let create_revision = self.entries.get(&key).map_or(revision, |old| old.create_revision);
             // Copied, because the value would otherwise keep the memory of the whole log entry alive.
-            let value = Bytes::copy_from_slice(&value);
-            self.entries.insert(key, Entry { value, create_revision, revision });
+            let new = Entry { value: Bytes::copy_from_slice(&value), create_revision, revision };
+            let old = self.entries.insert(key.clone(), new.clone());
+            touch(key, old, Some(new));
         }
         for key in transaction.deletes {
-            if let Some(old) = self.entries.remove(&key) {
-                touched.entry(key).or_insert(Some(old));
-            }
+            let old = self.entries.remove(&key);
+            touch(key, old, None);
         }
         let reply = Bytes::copy_from_slice(&transaction.reply);
         if let Some(id) = transaction.request_id {
