@@ -122,26 +122,30 @@ impl Pvc<'_> {
         disks: &Disks,
         wiped: &Wiped,
     ) -> Result<(), Failure> {
+        let mut ids = Vec::new();
         for key @ (node, disk) in disks {
             progress(cx, format!("giving {disk} of {node} to Ceph"));
-            let add = ["storage", "osd", "add", node.as_str(), disk.as_str()];
+            let add = ["--output", "name", "storage", "osd", "add", node.as_str(), disk.as_str()];
             let wipe = wiped.get(key);
             if wipe.is_none_or(|wipe| wipe.spares_own_osd) {
-                let Err(failure) = self.run(&add).await else { continue };
-                if wipe.is_none() || !failure.detail.contains(HOLDS_OTHER_DATA) {
-                    return Err(failure);
+                match self.run(&add).await {
+                    Ok(id) => {
+                        ids.push(id);
+                        continue;
+                    }
+                    Err(failure) if wipe.is_some() && failure.detail.contains(HOLDS_OTHER_DATA) => {}
+                    Err(failure) => return Err(failure),
                 }
             }
             if let Some(host) = hosts.iter().find(|host| host.name() == node) {
                 host.require_same_boot(disk).await?;
             }
-            self.run(&[&add[..], &["--overwrite"]].concat()).await?;
+            ids.push(self.run(&[&add[..], &["--overwrite"]].concat()).await?);
         }
-        if disks.is_empty() {
+        if ids.is_empty() {
             return Ok(());
         }
-        let is_up = |osd: &&Value| osd["up"] == true && disks.iter().any(|(node, _)| osd["node"] == **node);
-        let are_up = |status: &Value| list(&status["osds"]).iter().filter(is_up).count() >= disks.len();
+        let are_up = |status: &Value| ids.iter().all(|id| is_up(status, id));
         self.until("the OSDs", &["storage", "status"], are_up).await
     }
 
@@ -158,4 +162,24 @@ impl Pvc<'_> {
 
 pub fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// `id`: as `pvc --output name` prints it.
+fn is_up(status: &Value, id: &str) -> bool {
+    // JSON leaves a 0 out.
+    let has_id = |osd: &&Value| id.trim().parse() == Ok(osd["id"].as_u64().unwrap_or(0));
+    list(&status["osds"]).iter().filter(has_id).any(|osd| osd["up"] == true)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn another_osd_of_the_node_does_not_count_for_a_new_one() {
+        let status = json!({"osds": [{"node": "hv1", "up": true}, {"id": 1, "node": "hv1"}]});
+        assert_eq!(["0\n", "1\n", "2\n", ""].map(|id| is_up(&status, id)), [true, false, false, false]);
+    }
 }
