@@ -26,31 +26,56 @@ pub fn addresses(field: &str, networks: &[IpNet], meanwhile: Meanwhile) -> Optio
     if networks.iter().any(|network| network.prefix_len() == 0) {
         return Some(format!("meta nfproto {}", if is_v4 { "ipv4" } else { "ipv6" }));
     }
-    let (family, values) = if is_v4 { ("ip", Values::Ipv4) } else { ("ip6", Values::Ipv6) };
-    let field = format!("{family} {field}");
+    let (field, values) = of_family(field, is_v4);
     if let [single] = &merged(networks)[..] {
         return Some(format!("{field} {single}"));
     }
-    let number = |address: IpAddr| match address {
-        IpAddr::V4(address) => u128::from(address.to_bits()),
-        IpAddr::V6(address) => address.to_bits(),
-    };
-    let interval =
-        |network: &IpNet| Interval { first: number(network.network()), last: number(network.broadcast()) };
-    Some(values.matches(&field, networks.iter().map(interval).collect(), meanwhile))
+    Some(values.matches(&field, networks.iter().map(Interval::of_network).collect(), meanwhile))
 }
 
 /// A match for packets whose `field`, such as "tcp dport", is in one of the ranges.
 pub fn ports(field: &str, ranges: &[PortRange], meanwhile: Meanwhile) -> Option<String> {
-    let interval = |range: &PortRange| Interval { first: range.first.into(), last: range.last.into() };
     (!ranges.is_empty())
-        .then(|| Values::Ports.matches(field, ranges.iter().map(interval).collect(), meanwhile))
+        .then(|| Values::Ports.matches(field, ranges.iter().map(Interval::of_ports).collect(), meanwhile))
+}
+
+/// The opposite of [`addresses`], for packets of that family. None: the list has no address, or all.
+pub fn other_addresses(field: &str, networks: &[IpNet]) -> Option<String> {
+    let (field, values) = of_family(field, networks.first()?.addr().is_ipv4());
+    values.matches_others(&field, networks.iter().map(Interval::of_network).collect())
+}
+
+/// The opposite of [`ports`], for packets that have ports. None: the list has no port, or all.
+pub fn other_ports(field: &str, ranges: &[PortRange]) -> Option<String> {
+    Values::Ports.matches_others(field, ranges.iter().map(Interval::of_ports).collect())
+}
+
+fn of_family(field: &str, is_v4: bool) -> (String, Values) {
+    if is_v4 { (format!("ip {field}"), Values::Ipv4) } else { (format!("ip6 {field}"), Values::Ipv6) }
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Interval {
     first: u128,
     last: u128,
+}
+
+impl Interval {
+    fn of_network(network: &IpNet) -> Self {
+        let number = |address: IpAddr| match address {
+            IpAddr::V4(address) => u128::from(address.to_bits()),
+            IpAddr::V6(address) => address.to_bits(),
+        };
+        Interval { first: number(network.network()), last: number(network.broadcast()) }
+    }
+
+    fn of_ports(range: &PortRange) -> Self {
+        Interval { first: range.first.into(), last: range.last.into() }
+    }
+
+    fn is_single(&self) -> bool {
+        self.first == self.last
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -78,28 +103,54 @@ impl Values {
         if first == last { value(first) } else { format!("{}-{}", value(first), value(last)) }
     }
 
+    fn set(self, intervals: &[Interval]) -> String {
+        one_of(&Vec::from_iter(intervals.iter().map(|one| self.shown(*one))))
+    }
+
     /// `intervals` is not empty.
     fn matches(self, field: &str, intervals: Vec<Interval>, meanwhile: Meanwhile) -> String {
         let intervals = joined(intervals);
-        let set =
-            |intervals: &[Interval]| one_of(&Vec::from_iter(intervals.iter().map(|one| self.shown(*one))));
-        let span = Interval { first: intervals[0].first, last: intervals[intervals.len() - 1].last };
-        let gaps =
-            intervals.windows(2).map(|pair| Interval { first: pair[0].last + 1, last: pair[1].first - 1 });
-        if intervals.iter().all(|one| one.first == one.last) {
-            return format!("{field} {}", set(&intervals));
+        if intervals.iter().all(Interval::is_single) {
+            return format!("{field} {}", self.set(&intervals));
         }
         if intervals.len() <= COMPARED_MAX {
-            let outside_gaps: String = gaps.map(|gap| format!(" {field} != {}", self.shown(gap))).collect();
+            let span = Interval { first: intervals[0].first, last: intervals[intervals.len() - 1].last };
+            let outside_gaps: String =
+                gaps(&intervals).map(|gap| format!(" {field} != {}", self.shown(gap))).collect();
             return format!("{field} {}{outside_gaps}", self.shown(span));
         }
-        if meanwhile == Meanwhile::MatchesNone {
-            return format!("{field} {}", set(&intervals));
+        match meanwhile {
+            Meanwhile::MatchesNone => format!("{field} {}", self.set(&intervals)),
+            Meanwhile::MatchesAll => format!("{field} != {}", self.set(&self.complement(&intervals))),
         }
-        let below = span.first.checked_sub(1).map(|last| Interval { first: 0, last });
-        let above = (span.last < self.max()).then(|| Interval { first: span.last + 1, last: self.max() });
-        format!("{field} != {}", set(&Vec::from_iter(below.into_iter().chain(gaps).chain(above))))
     }
+
+    /// A long list matches nothing while its set is still empty.
+    fn matches_others(self, field: &str, intervals: Vec<Interval>) -> Option<String> {
+        let intervals = joined(intervals);
+        let others = self.complement(&intervals);
+        if intervals.is_empty() || others.is_empty() {
+            return None;
+        }
+        if intervals.iter().all(Interval::is_single) {
+            return Some(format!("{field} != {}", self.set(&intervals)));
+        }
+        Some(self.matches(field, others, Meanwhile::MatchesNone))
+    }
+
+    /// `intervals` are joined.
+    fn complement(self, intervals: &[Interval]) -> Vec<Interval> {
+        let below = intervals.first().and_then(|lowest| lowest.first.checked_sub(1));
+        let above = intervals.last().filter(|highest| highest.last < self.max());
+        let below = below.map(|last| Interval { first: 0, last });
+        let above = above.map(|highest| Interval { first: highest.last + 1, last: self.max() });
+        below.into_iter().chain(gaps(intervals)).chain(above).collect()
+    }
+}
+
+/// `intervals` are joined.
+fn gaps(intervals: &[Interval]) -> impl Iterator<Item = Interval> {
+    intervals.array_windows().map(|[before, next]| Interval { first: before.last + 1, last: next.first - 1 })
 }
 
 /// In order, and with gaps between all.
@@ -146,10 +197,13 @@ mod tests {
             let ranges = Vec::from_iter(drawn.iter().map(range));
             let all = ports("dport", &ranges, Meanwhile::MatchesAll).unwrap();
             let none = ports("dport", &ranges, Meanwhile::MatchesNone).unwrap();
+            let others = other_ports("dport", &ranges).unwrap();
             for port in (base..=base + 202).chain([0, u16::MAX]) {
                 let is_listed = ranges.iter().any(|range| (range.first..=range.last).contains(&port));
                 prop_assert_eq!((is_matched(&all, port, false), is_matched(&none, port, false)), (is_listed, is_listed));
                 prop_assert!(is_matched(&all, port, true) >= is_listed && is_matched(&none, port, true) <= is_listed);
+                prop_assert_eq!(is_matched(&others, port, false), !is_listed);
+                prop_assert!(!(is_listed && is_matched(&others, port, true)));
                 if ranges.len() <= COMPARED_MAX {
                     prop_assert_eq!((is_matched(&all, port, true), is_matched(&none, port, true)), (is_listed, is_listed));
                 }

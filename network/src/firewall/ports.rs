@@ -1,9 +1,9 @@
-//! The table `bridge pvc` checks what guests' NICs may send. Each NIC is recognised by its device. The chains of its
-//! network check its MAC address and its IP addresses before the bridge learns the sender, so a dropped frame never
+//! The table `bridge pvc` checks what guests' NICs may send. Each NIC is recognised by its device and MAC address.
+//! The chains of its network check its IP addresses before the bridge learns the sender, so a dropped frame never
 //! reaches the overlay.
 //!
 //! ```text
-//! prerouting ─by device─▶ net-1001 ─┬▶ arp-1001        the sender's addresses in ARP
+//! prerouting ─by sender─▶ net-1001 ─┬▶ arp-1001        the sender's addresses in ARP
 //!                                   ├▶ v4-1001         the source address, and that it is no DHCP server
 //!                                   └▶ v6-1001 ─▶ na-1001
 //! ```
@@ -64,7 +64,9 @@ struct Rules<'a> {
 
 pub fn table(plan: &HostPlan) -> Table {
     let mut table = Table::new(Family::Bridge);
-    let mut devices = Set::map("type ifname : verdict");
+    let mut senders = Set::map("type ifname . ether_addr : verdict");
+    // The NICs that may send nothing but what `senders` allows.
+    let mut checked = Set::of("type ifname");
     let mut unmanaged = Set::of("type ifname");
     let mut macs = Set::of("type ifname . ether_addr");
     let mut owned_v4 = Set::of("type ifname . ether_addr . ipv4_addr");
@@ -93,15 +95,20 @@ pub fn table(plan: &HostPlan) -> Table {
         if managed.is_none() {
             unmanaged.insert(device.clone());
         }
-        if !port.spoof_check || plan.blocked_nics.contains(&port.mac) {
+        if plan.blocked_nics.contains(&port.mac) {
             continue;
         }
         let sender = format!("{device} . {}", port.mac);
+        if !port.spoof_check {
+            senders.elements.insert(sender, "accept".to_owned());
+            continue;
+        }
+        checked.insert(device.clone());
         macs.insert(sender.clone());
         chaddrs.insert(format!("{device} . 0x{}", port.mac.to_string().replace(':', "")));
         let rules = managed.or((!port.addresses.is_empty()).then_some(&given));
         let chain = rules.map_or(OUTSIDE.to_owned(), |rules| format!("net-{}", rules.name));
-        devices.elements.insert(device.clone(), format!("goto {chain}"));
+        senders.elements.insert(sender.clone(), format!("goto {chain}"));
         let gateways = rules.map_or(&[][..], |rules| &rules.gateways);
         for address in owned.by(port).into_iter().filter(|address| !gateways.contains(address)) {
             match address {
@@ -121,10 +128,11 @@ pub fn table(plan: &HostPlan) -> Table {
         }
     }
     for mac in &plan.blocked_nics {
-        devices.elements.insert(format!("\"{}\"", port_device(*mac)), "drop".to_owned());
+        checked.insert(format!("\"{}\"", port_device(*mac)));
     }
     let sets = [
-        ("nics", devices),
+        ("senders", senders),
+        ("checked", checked),
         ("unmanaged", unmanaged),
         ("macs", macs),
         ("chaddrs", chaddrs),
@@ -136,8 +144,13 @@ pub fn table(plan: &HostPlan) -> Table {
     table.chains.insert(DHCP.to_owned(), Chain::of(dhcp()));
     table.chains.insert(TUNNELS.to_owned(), Chain::of(tunnels(plan)));
     let begin = vec![
-        NftRule::new("iifname @unmanaged", format!("jump {TUNNELS}")),
-        NftRule::new("iifname vmap @nics", ""),
+        NftRule::new(format!("udp dport {VXLAN_PORT} iifname @unmanaged"), format!("jump {TUNNELS}")),
+        NftRule::new(
+            "meta protocol != ip meta protocol != ip6 iifname @unmanaged",
+            format!("jump {TUNNELS}"),
+        ),
+        NftRule::new(format!("{SENDER} vmap @senders"), ""),
+        dropped("iifname @checked", "another's MAC"),
     ];
     table.chains.insert("prerouting".to_owned(), Chain::hooked(HOOK, [shortcuts(), begin].concat()));
     table
@@ -145,9 +158,11 @@ pub fn table(plan: &HostPlan) -> Table {
 
 /// Accepts only frames that the other chains would accept too. So it leaves out each port and protocol that these look at.
 fn shortcuts() -> Vec<NftRule> {
+    // `nft list` would leave `ether type` out, and the listed rules would then accept frames with a VLAN tag.
+    const ETHER_TYPE: &str = "@ll,96,16";
     // A range, because nft 1.0.6 merges `sport != 67 dport != 67` into one comparison, which excludes only that pair.
-    let plain_v4 = format!("ether type 0x0800 th sport != 67-68 th dport != 67 th dport != {VXLAN_PORT}");
-    let plain_v6 = "ether type 0x86dd meta l4proto != 58 th sport != 547";
+    let plain_v4 = format!("{ETHER_TYPE} 0x0800 th sport != 67-68 th dport != 67 th dport != {VXLAN_PORT}");
+    let plain_v6 = format!("{ETHER_TYPE} 0x86dd meta l4proto != 58 th sport != 547");
     vec![
         NftRule::new("iifname != \"nic*\"", "accept"),
         NftRule::new(format!("{plain_v4} {SENDER} . ip saddr @owned4"), "accept"),
@@ -246,7 +261,6 @@ impl<'a> Rules<'a> {
     fn frames(&self) -> Vec<NftRule> {
         let name = &self.name;
         vec![
-            dropped("iifname . ether saddr != @macs", "another's MAC"),
             NftRule::new("ether type 0x0800", format!("goto v4-{name}")),
             NftRule::new("ether type 0x86dd", format!("goto v6-{name}")),
             NftRule::new("ether type 0x0806", format!("goto arp-{name}")),
@@ -346,10 +360,12 @@ impl<'a> Rules<'a> {
             Sources::Owned => {}
             Sources::Within(subnet) => {
                 let taken = of_family(&self.reserved, v4);
+                let mut free = format!("{field} {subnet}");
                 if !taken.is_empty() {
+                    free = format!("{free} {field} != {}", one_of(&taken));
                     rules.push(dropped(format!("{field} {}", one_of(&taken)), what));
                 }
-                rules.push(NftRule::new(format!("{field} {subnet}"), "accept"));
+                rules.insert(0, NftRule::new(free, "accept"));
             }
         }
         let somebodys = of_family(self.of_somebody, v4);
@@ -406,10 +422,7 @@ fn tunnels(plan: &HostPlan) -> Vec<NftRule> {
 }
 
 fn outside() -> Vec<NftRule> {
-    vec![
-        dropped("iifname . ether saddr != @macs", "another's MAC"),
-        dropped("ether type 0x0806 iifname . arp saddr ether != @macs", "ARP with another's MAC"),
-    ]
+    vec![dropped("ether type 0x0806 iifname . arp saddr ether != @macs", "ARP with another's MAC")]
 }
 
 fn dropped(matches: impl Into<String>, what: impl Display) -> NftRule {

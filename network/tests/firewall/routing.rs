@@ -225,3 +225,38 @@ fn long_lists_decide_in_their_order_and_keep_their_counts_through_changes() {
     }
     assert!(lab.host.program("nft", "list chain inet pvc in-1001").unwrap().contains("jump in-1001-part-"));
 }
+
+#[test]
+fn long_lists_with_different_fields_and_families_decide_too() {
+    let Some(lab) = Lab::new() else { return };
+    for port in [22, 80] {
+        lab.first.listen(&format!("[::]:{port}"));
+    }
+    let other_rule = |order: usize| {
+        let matches = match order % 5 {
+            0 => format!("any from 198.51.{order}.0/25"),
+            1 => format!("any from 2001:db8:a:{order}::/64"),
+            2 => format!("any to 10.1.0.{order}/32"),
+            3 => format!("tcp to 2001:db8:1::{order}/128"),
+            _ => format!("tcp {}", 1000 + order),
+        };
+        rule(&format!("in {order} {matches} drop"))
+    };
+    let targets = ["10.1.0.7:22", "10.1.0.7:80", "[2001:db8:1::7]:22", "[2001:db8:1::7]:80"];
+    let mut host = lab.host.firewall(site());
+    for (matches, expected) in [
+        ("tcp 23", [CONNECTED, CONNECTED, CONNECTED, CONNECTED]),
+        ("tcp 22", [REFUSED, CONNECTED, REFUSED, CONNECTED]),
+        ("tcp from 192.0.2.0/24", [REFUSED, REFUSED, CONNECTED, CONNECTED]),
+        ("tcp from 0.0.0.0/0", [REFUSED, REFUSED, CONNECTED, CONNECTED]),
+        ("tcp 80 from 0.0.0.0/0 to 10.1.0.7/32", [CONNECTED, REFUSED, CONNECTED, CONNECTED]),
+        ("tcp from 2001:db8:f::/64", [CONNECTED, CONNECTED, REFUSED, REFUSED]),
+        ("tcp 22 to 2001:db8:1::7/128", [CONNECTED, CONNECTED, REFUSED, CONNECTED]),
+    ] {
+        let mut rules = Vec::from_iter((100..250).map(other_rule));
+        rules[77] = rule(&format!("in 177 {matches} reject"));
+        host.reconcile(&Lab::plan(&rules, &[]));
+        assert_eq!(targets.map(|target| lab.outside.connects(target, SOON)), expected, "{matches}");
+    }
+    assert!(lab.host.program("nft", "list chain inet pvc in-1001").unwrap().contains("jump in-1001-part-"));
+}

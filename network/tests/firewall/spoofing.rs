@@ -245,9 +245,13 @@ fn a_guests_own_addresses_allow_no_forbidden_frame() {
     assert!(forbidden.iter().all(|frame| lab.passes(frame)), "without the firewall all goes through");
     let leases = ["10.1.0.7", "2001:db8:1::7"];
     lab.apply(&with_guest(Some(("10.1.0.0/24", true)), Some(("2001:db8:1::/64", true)), &leases));
-    assert!(lab.passes(&plain_v4) && lab.passes(&plain_v6));
-    for frame in &forbidden {
-        assert!(!lab.passes(frame), "{frame:?}");
+    for state in ["as written", "listed and loaded again"] {
+        assert!(lab.passes(&plain_v4) && lab.passes(&plain_v6), "{state}");
+        for frame in &forbidden {
+            assert!(!lab.passes(frame), "{state}: {frame:?}");
+        }
+        let listed = lab.host.program("nft", "list ruleset").expect("nft lists it");
+        lab.host.nft(&format!("flush ruleset\n{listed}"));
     }
 }
 
