@@ -29,6 +29,8 @@ from rig.process import command, pvc, run, wait_for
 RUNS = 9
 PACKETS = 20_000
 PACKET_GOAL = 1.2
+# The ratios for packets are steadier than those of other benchmarks.
+PACKET_TOLERANCE = 1.1
 DISK_GOAL = 1.1
 FURTHER_VMS = 13
 RULES = 2000
@@ -57,10 +59,18 @@ class Endpoint:
     number: int
     # Otherwise each packet to it is the first of a connection, and passes all rules.
     answers: bool = True
+    # Otherwise the guest chooses its address itself, in a subnet without DHCP.
+    is_address_known: bool = True
 
     @property
     def address(self) -> str:
         return f"10.{self.vni}.0.{self.number}"
+
+
+@dataclass
+class Flow:
+    source: Endpoint
+    target: Endpoint
 
 
 def on(hosts: Cluster, host: str, *words: str, text: str = "") -> str:
@@ -68,7 +78,7 @@ def on(hosts: Cluster, host: str, *words: str, text: str = "") -> str:
 
 
 def start(endpoint: Endpoint) -> None:
-    nic = f"network={endpoint.vni},address={endpoint.address}"
+    nic = f"network={endpoint.vni}" + (f",address={endpoint.address}" if endpoint.is_address_known else "")
     pvc(f"vm create {endpoint.vm} --memory 16M --nic {nic} --home {endpoint.host} --start")
 
 
@@ -118,20 +128,26 @@ def packet_cost(hosts: Cluster, source: Endpoint, target: Endpoint) -> float:
     return cost
 
 
-def compare_paths(hosts: Cluster, source: Endpoint, targets: dict[str, Endpoint]) -> dict[str, float]:
+def compare_paths(hosts: Cluster, flows: dict[str, Flow]) -> dict[str, float]:
     tables = {host: on(hosts, host, "nft", "list", "ruleset") for host in hosts.daemons()}
-    ratios: dict[str, list[float]] = {path: [] for path in targets}
+    ratios: dict[str, list[float]] = {path: [] for path in flows}
     for _ in range(RUNS):
-        for path, target in targets.items():
-            involved = {source.host, target.host}
+        for path, flow in flows.items():
+            involved = {flow.source.host, flow.target.host}
             for host in involved:
                 on(hosts, host, "nft", "flush", "ruleset")
-            bare = packet_cost(hosts, source, target)
+            bare = packet_cost(hosts, flow.source, flow.target)
             for host in involved:
                 on(hosts, host, "nft", "-f", "-", text=tables[host])
-            ratios[path].append(packet_cost(hosts, source, target) / bare)
+            ratios[path].append(packet_cost(hosts, flow.source, flow.target) / bare)
     print("single runs:", ", ".join(f"{path} {min(runs):.2f} to {max(runs):.2f}" for path, runs in ratios.items()))
     return {path: statistics.median(measured) for path, measured in ratios.items()}
+
+
+def rule_keys(order: int) -> dict[str, list[str]]:
+    """Rules name different fields and families, as on a site with IPv4 and IPv6."""
+    address = f"10.90.{order // 250}.{order % 250 + 1}"
+    return [{"sources": [address]}, {"sources": [f"2001:db8::{order}"]}, {"destinations": [address]}][order % 3]
 
 
 def fill(hosts: Cluster, host: str) -> None:
@@ -140,27 +156,26 @@ def fill(hosts: Cluster, host: str) -> None:
         pvc(f"vm create more{number} --memory 16M --home {host} --start" + " --nic network=1" * 16)
     for vni, direction in [(1, "OUT"), (2, "IN")]:
         rule = {"direction": f"ACL_DIRECTION_{direction}", "protocol": "ACL_PROTOCOL_UDP", "action": "ACL_ACTION_DROP"}
-        sources = [f"10.9{vni}.{number // 250}.{number % 250 + 1}" for number in range(RULES // 2)]
-        rules = [rule | {"name": f"r{order}", "order": order, "sources": [source]} for order, source in enumerate(sources)]
+        rules = [rule | {"name": f"r{order}", "order": order} | rule_keys(order) for order in range(RULES // 2)]
         Path("rules.json").write_text(json.dumps({"rules": rules}))
         pvc(f"network acl load {vni} rules.json")
-    wait_for("the rules", lambda: sources[-1] in on(hosts, host, "nft", "list", "ruleset"), every=1)
+    wait_for("the rules", lambda: "in-2-r0" in on(hosts, host, "nft", "list", "counters"), every=1)
 
 
 def packets(hosts: Cluster, is_full: bool) -> dict[str, float]:
     primary = wait_for("a primary", lambda: re.search(r"Primary:?\s+(\w+)", pvc("cluster status", text=True)))[1]
     other = next(host for host in hosts.daemons() if host != primary)
-    for vni in (1, 2):
-        net = f"10.{vni}.0"
-        pvc(f"network add {vni} -d net{vni} -n net{vni}.test --subnet {net}.0/24 --gateway {net}.1 --dhcp {net}.100-{net}.200")
+    for vni, options in [(1, "--dhcp 10.1.0.100-10.1.0.200 --nat"), (2, "--dhcp 10.2.0.100-10.2.0.200"), (3, "")]:
+        pvc(f"network add {vni} -d net{vni} -n net{vni}.test --subnet 10.{vni}.0.0/24 --gateway 10.{vni}.0.1 {options}")
     source = Endpoint("source", primary, 1, 10)
-    targets = {
-        "bridged": Endpoint("bridged", primary, 1, 11),
-        "VXLAN": Endpoint("tunnelled", other, 1, 12),
-        "routed": Endpoint("routed", primary, 2, 13),
-        "unanswered": Endpoint("silent", primary, 2, 14, answers=False),
+    flows = {
+        "bridged": Flow(source, Endpoint("bridged", primary, 1, 11)),
+        "static": Flow(Endpoint("free", primary, 3, 15, is_address_known=False), Endpoint("peer", primary, 3, 16)),
+        "VXLAN": Flow(source, Endpoint("tunnelled", other, 1, 12)),
+        "routed": Flow(source, Endpoint("routed", primary, 2, 13)),
+        "unanswered": Flow(source, Endpoint("silent", primary, 2, 14, answers=False)),
     }
-    endpoints = [source, *targets.values()]
+    endpoints = {endpoint.vm: endpoint for flow in flows.values() for endpoint in (flow.source, flow.target)}.values()
     for endpoint in endpoints:
         start(endpoint)
     if is_full:
@@ -169,7 +184,7 @@ def packets(hosts: Cluster, is_full: bool) -> dict[str, float]:
     with frozen(hosts):
         for endpoint, mac in zip(endpoints, macs, strict=True):
             replace_by_namespace(hosts, endpoint, mac)
-        ratios = compare_paths(hosts, source, targets)
+        ratios = compare_paths(hosts, flows)
     return {f"{path} packets" + (", full" if is_full else ""): ratio for path, ratio in ratios.items()}
 
 
@@ -220,7 +235,8 @@ def main() -> None:
     regressions = []
     for is_full in (False, True) if "packets" in parts else ():
         with local_cluster(programs, "", LOGS / "guest-cost") as hosts:
-            regressions += [has_regressed(name, ratio, PACKET_GOAL) for name, ratio in packets(hosts, is_full).items()]
+            ratios = packets(hosts, is_full)
+            regressions += [has_regressed(name, ratio, PACKET_GOAL, PACKET_TOLERANCE) for name, ratio in ratios.items()]
     if "disks" in parts:
         with local_cluster(programs, "--ceph", LOGS / "guest-cost") as hosts:
             regressions += [has_regressed(name, ratio, DISK_GOAL) for name, ratio in disks(hosts).items()]

@@ -14,14 +14,16 @@ STORED = {
     # Beside an empty repository.
     "unchanged VM at 20 TiB": 1.18,
     # Beside the same path without PVC's tables.
-    "bridged packets": 1.08,
-    "VXLAN packets": 1.18,
+    "bridged packets": 1.12,
+    "static packets": 1.21,
+    "VXLAN packets": 1.22,
     "routed packets": 1.21,
-    "unanswered packets": 1.3,
-    "bridged packets, full": 1.11,
-    "VXLAN packets, full": 1.19,
-    "routed packets, full": 1.21,
-    "unanswered packets, full": 1.38,
+    "unanswered packets": 1.42,
+    "bridged packets, full": 1.1,
+    "static packets, full": 1.23,
+    "VXLAN packets, full": 1.22,
+    "routed packets, full": 1.23,
+    "unanswered packets, full": 1.51,
     # Beside QEMU's best options.
     "disk in directory": 1.04,
     "disk in Ceph": 1.11,
@@ -32,9 +34,9 @@ STORED = {
 TOLERANCE = 2
 
 
-def has_regressed(name: str, ratio: float, goal: float) -> bool:
+def has_regressed(name: str, ratio: float, goal: float, tolerance: float = TOLERANCE) -> bool:
     """Also prints the verdict."""
-    regressed = ratio > STORED[name] * TOLERANCE
+    regressed = ratio > STORED[name] * tolerance
     verdict = "REGRESSION" if regressed else "no regression"
     print(f"{name}: {ratio:.3g}×; goal {goal}×: {'met' if ratio <= goal else 'missed'}; stored {STORED[name]}×: {verdict}")
     return regressed
