@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader};
+use std::io::{self, BufRead as _, BufReader};
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -101,6 +101,13 @@ pub(crate) fn enlarge(proc: &Path) -> Option<u64> {
         fs::write(proc.join(SETTINGS).join(name), wanted.to_string()).ok()?;
     }
     Some(wanted)
+}
+
+/// A coordinator that becomes the primary again still has the entries of its earlier term, with the TCP windows of that time. With the
+/// kernel's check of windows, all packets of those connections would be invalid.
+pub(crate) fn ignore_tcp_windows(proc: &Path) -> io::Result<()> {
+    const LIBERAL: &str = "nf_conntrack_tcp_be_liberal";
+    if setting(proc, LIBERAL) == Some(0) { fs::write(proc.join(SETTINGS).join(LIBERAL), "1") } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -30,6 +30,8 @@ const CABLE: &str = "hidden0";
 /// The guest's port, the outside port that leads to it, and the port of the server outside.
 const PORTS: [u16; 3] = [80, 8080, 8081];
 
+const ECHO_PORT: u16 = 7;
+
 /// Runs code in a network namespace of this machine.
 fn within<T: Send + 'static>(
     namespace: &str,
@@ -62,6 +64,31 @@ fn serve(namespace: &str, port: u16) {
             });
         }
     });
+}
+
+/// Serves one connection: a greeting as that of `serve`, then an echo without delay.
+fn serve_echo(namespace: &str) {
+    let listener = within(namespace, || TcpListener::bind(("0.0.0.0", ECHO_PORT)).unwrap()).join().unwrap();
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept()?;
+        stream.write_all(b"\n")?;
+        std::io::copy(&mut &stream, &mut &stream)
+    });
+}
+
+/// Exchanges more than the largest TCP window.
+async fn exchange_much(mut stream: TcpStream) -> TcpStream {
+    stream.set_read_timeout(Some(SOON)).unwrap();
+    stream.set_nodelay(true).unwrap();
+    let exchange = tokio::task::spawn_blocking(move || {
+        let mut piece = vec![0; 64 << 10];
+        for _ in 0..128 {
+            stream.write_all(&piece).unwrap();
+            stream.read_exact(&mut piece).expect("the connection goes on");
+        }
+        stream
+    });
+    exchange.await.unwrap()
 }
 
 /// Connects from an address in a namespace, and returns the connection and the address that the server sees.
@@ -180,6 +207,8 @@ async fn guests_and_the_outside_reach_each_other() {
     for mut stream in &streams {
         stream.write_all(b"still").unwrap();
     }
+    serve_echo(&site.guest);
+    let (echo, _) = site.come(SocketAddr::new(address.ip(), ECHO_PORT)).await.unwrap();
     // The role was with hv1, which founded the cluster.
     let begun = Instant::now();
     bench.pvc(&["node", "primary", "hv2"]).await;
@@ -191,6 +220,12 @@ async fn guests_and_the_outside_reach_each_other() {
         let mut heard = [0; 5];
         let answered = tokio::task::spawn_blocking(move || stream.read_exact(&mut heard).map(|()| heard));
         assert_eq!(&answered.await.unwrap().unwrap(), b"still");
+    }
+    // Each of the two returns to a connection of which it has missed a part.
+    let mut echo = exchange_much(echo).await;
+    for primary in ["hv1", "hv2"] {
+        bench.pvc(&["node", "primary", primary]).await;
+        echo = exchange_much(echo).await;
     }
 
     let begun = Instant::now();

@@ -9,6 +9,7 @@ use ipnet::IpNet;
 
 use super::check_acl::check_acl;
 use super::check_translation::check_translation;
+use super::host::PORT_PREFIX;
 use super::{DhcpRange, Managed, Network, NetworkKind, Reservation, Subnet, VLAN_MAX};
 use crate::name::Name;
 use crate::rejection::{Rejection, RejectionKind};
@@ -106,7 +107,7 @@ impl Check {
             );
             return self.invalid("device-name", detail);
         }
-        if ["vmbr", "vxlan", "vlan", "nic"].iter().any(|ours| device.starts_with(ours)) {
+        if ["vmbr", "vxlan", "vlan", PORT_PREFIX].iter().any(|ours| device.starts_with(ours)) {
             return self.invalid("device-name", format!("{device} is a name that the cluster uses itself"));
         }
         Ok(())

@@ -108,9 +108,11 @@ impl Port {
     }
 }
 
+pub const PORT_PREFIX: &str = "nic";
+
 /// The name of the device on a host for the NIC with this MAC. It is unique, because the MAC is unique in the
 /// cluster.
 pub fn port_device(mac: Mac) -> String {
     let [a, b, c, d, e, f] = mac.0;
-    format!("nic{a:02x}{b:02x}{c:02x}{d:02x}{e:02x}{f:02x}")
+    format!("{PORT_PREFIX}{a:02x}{b:02x}{c:02x}{d:02x}{e:02x}{f:02x}")
 }

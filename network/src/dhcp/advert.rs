@@ -78,7 +78,7 @@ pub(super) fn advertisement(network: &Network, mac: [u8; 6], mtu: u32, former: &
     message.extend([0; 8]);
     message.extend([1, 1]);
     message.extend(mac);
-    let mtu = network.spec.mtu.unwrap_or(mtu);
+    let mtu = network.spec.mtu.map_or(mtu, |asked| asked.min(mtu));
     if mtu >= MTU_MIN {
         message.extend([5, 1, 0, 0]);
         message.extend(mtu.to_be_bytes());

@@ -58,7 +58,7 @@ pub(super) fn render(family: Family, plan: &HostPlan, place: &Place<'_>) -> Rend
         else {
             continue;
         };
-        let mtu = network.spec.mtu.or_else(|| place.mtus.get(&network.vni.bridge()).copied());
+        let mtu = network.spec.mtu.into_iter().chain(place.mtus.get(&network.vni.bridge()).copied()).min();
         let section = match family {
             Family::V4 => section4(network, managed, subnet, gateway, mtu),
             Family::V6 => section6(network, managed, subnet, gateway),

@@ -171,6 +171,9 @@ impl Firewall {
         if let Some(entries) = conntrack::enlarge(&self.proc) {
             tracing::info!(entries, "enlarged the table of tracked connections");
         }
+        if let Err(error) = conntrack::ignore_tcp_windows(&self.proc) {
+            tracing::debug!(%error, "could not turn off the check of TCP windows");
+        }
         Pressure::measure(&self.proc, plan, self.pressure.is_some()).await
     }
 

@@ -14,17 +14,15 @@ use crate::site::Site;
 /// The networks of the cluster and of its storage, if they are separate networks. If the cluster's device also leads to
 /// the rest of the site, clients may pass through its network.
 pub async fn internal(site: &Site, devices: &[Device]) -> Result<Vec<IpNet>, NetlinkError> {
-    let upstream = site.upstream_device.as_deref();
-    let cluster =
-        Some(site.cluster_device.as_str()).filter(|device| upstream.is_some_and(|other| other != *device));
-    let storage = site.storage_device.as_deref().filter(|device| Some(*device) != upstream);
-    let storage = storage.filter(|device| *device != site.cluster_device);
+    let find = |name: &str| Device::addressed(devices, name);
+    let upstream = site.upstream_device.as_deref().and_then(find).map(|device| device.index);
+    let cluster = find(&site.cluster_device);
+    let storage = site.storage_device.as_deref().and_then(find);
+    let storage = storage.filter(|storage| cluster.is_none_or(|cluster| cluster.index != storage.index));
     let netlink = Netlink::open()?;
     let mut networks = Vec::new();
-    for name in cluster.into_iter().chain(storage) {
-        let is_named =
-            |device: &&Device| device.name == name || device.other_names.iter().any(|other| other == name);
-        if let Some(device) = devices.iter().find(is_named) {
+    for device in cluster.filter(|_| site.upstream_device.is_some()).into_iter().chain(storage) {
+        if Some(device.index) != upstream {
             networks.extend(of(&netlink, device).await?);
         }
     }

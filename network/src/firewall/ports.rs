@@ -15,7 +15,7 @@ use std::fmt::Display;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use pvc_model::network::host::{HostPlan, Port, port_device};
+use pvc_model::network::host::{HostPlan, PORT_PREFIX, Port, port_device};
 use pvc_model::network::{Attachment, Managed, ROUTER_LINK_LOCAL, Subnet, Vni};
 use pvc_model::vm::Mac;
 
@@ -164,7 +164,7 @@ fn shortcuts() -> Vec<NftRule> {
     let plain_v4 = format!("{ETHER_TYPE} 0x0800 th sport != 67-68 th dport != 67 th dport != {VXLAN_PORT}");
     let plain_v6 = format!("{ETHER_TYPE} 0x86dd meta l4proto != 58 th sport != 547");
     vec![
-        NftRule::new("iifname != \"nic*\"", "accept"),
+        NftRule::new(format!("iifname != \"{PORT_PREFIX}*\""), "accept"),
         NftRule::new(format!("{plain_v4} {SENDER} . ip saddr @owned4"), "accept"),
         NftRule::new(format!("{plain_v6} {SENDER} . ip6 saddr @owned6"), "accept"),
     ]

@@ -26,6 +26,9 @@ const NAT_IN: &str = "type nat hook prerouting priority dstnat - 1";
 const NAT_OWN: &str = "type nat hook output priority -101";
 const NAT_OUT: &str = "type nat hook postrouting priority srcnat - 1";
 
+/// A bit of the mark of tracked flows that another coordinator translates.
+pub const DETOUR_MARK: u32 = 0x0080_0000;
+
 /// The additional rules of the table's other chains.
 #[derive(Default)]
 pub struct Guards {
@@ -156,7 +159,10 @@ fn nat_out() -> Vec<NftRule> {
         NftRule::new("meta l4proto tcp tcp flags & syn == 0", format!("snat {answers}")),
         NftRule::new("meta l4proto udp", format!("snat {answers}")),
         // The way out may lead through another coordinator. That one translates, because the answers come to it.
-        NftRule::new("rt ip nexthop @coordinators4", "return"),
+        NftRule::new(
+            "rt ip nexthop @coordinators4 ip saddr @translated4",
+            format!("ct mark set ct mark | {DETOUR_MARK:#010x} return"),
+        ),
         NftRule::new("ip saddr @translated4 meta l4proto { tcp, udp }", "masquerade to :1024-65535"),
         NftRule::new("ip saddr @translated4", "masquerade"),
     ]

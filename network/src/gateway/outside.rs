@@ -20,7 +20,7 @@ use super::{AGAIN_AFTER, add, remove};
 use crate::Site;
 use crate::announce::Announcer;
 use crate::files::{open_dir, write_if_changed};
-use crate::netlink::{Address, Device, Kind, Netlink, said};
+use crate::netlink::{Address, Device, Netlink, said};
 
 /// How often an address is announced again, because a host whose daemon was killed may still answer for it.
 const AGAIN_EVERY: Duration = Duration::from_secs(2);
@@ -201,16 +201,7 @@ struct Links<'a> {
 
 impl<'a> Links<'a> {
     fn of(names: &[String], devices: &'a [Device], addresses: &'a [Address]) -> Links<'a> {
-        let has = |device: &Device, name: &String| device.name == *name || device.other_names.contains(name);
-        let mut ways = Vec::new();
-        for name in names {
-            let Some(device) = devices.iter().find(|device| has(device, name)) else { continue };
-            // A device in a bridge has no addresses of its own.
-            let is_bridge = |other: &&Device| matches!(other.kind, Kind::Bridge(_));
-            let master = device.master.and_then(|master| devices.iter().find(|other| other.index == master));
-            let bridge = master.filter(is_bridge);
-            ways.push(bridge.unwrap_or(device));
-        }
+        let ways = names.iter().filter_map(|name| Device::addressed(devices, name)).collect();
         Links { devices, addresses, ways }
     }
 
@@ -309,7 +300,8 @@ mod tests {
 
     #[test]
     fn an_address_goes_where_its_network_is() {
-        let bridge = Device { kind: Kind::Bridge(Bridge::default()), ..device(4, "br1", None) };
+        let bridge =
+            Device { kind: crate::netlink::Kind::Bridge(Bridge::default()), ..device(4, "br1", None) };
         let devices = [device(2, "eth0", None), device(3, "eth1", Some(4)), bridge];
         let addresses =
             [address(2, "10.0.0.11/24"), address(4, "192.0.2.11/24"), address(4, "203.0.113.7/32")];

@@ -77,7 +77,10 @@ impl Links {
         let mut done = Vec::new();
         for look in 0..LOOKS {
             let devices = netlink.devices().await?;
-            let wanted = wanted::wanted(&self.site, plan, &devices);
+            let mut wanted = wanted::wanted(&self.site, plan, &devices);
+            if plan.gateway_role.is_coordinator() && !wanted.networks.is_empty() {
+                wanted.forward_from_outside(plan, &netlink.addresses().await?);
+            }
             if look == 0 {
                 self.for_the_whole_host(plan.gateway_role.is_coordinator(), &wanted, &devices, &mut done);
                 self.take_away(&wanted, &devices, &mut done);

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use pvc_model::network::host::HostPlan;
 use pvc_model::network::{Attachment, HostNetwork, Network, NetworkKind, OVERLAY_BYTES, Vni};
 
 use super::names::bridge_mac;
 use crate::Site;
-use crate::netlink::{Device, Kind};
+use crate::netlink::{Address, Device, Kind};
 
 /// How much longer the outer header of the overlay is with IPv6 addresses.
 const IPV6_HEADER_MORE: u32 = 20;
@@ -88,13 +89,27 @@ pub(super) fn wanted(site: &Site, plan: &HostPlan, devices: &[Device]) -> Wanted
             .push(format!("there is no device {device}, which network {}{more} needs", networks[0]));
     }
     if plan.gateway_role.is_coordinator() {
-        let devices = [Some(site.cluster_device.as_str()), site.upstream_device.as_deref()];
-        wanted.forwarding =
-            devices.into_iter().flatten().filter_map(find).map(|device| device.index).collect();
+        let names = [Some(site.cluster_device.as_str()), site.upstream_device.as_deref()];
+        let ways = names.into_iter().flatten().filter_map(|name| Device::addressed(devices, name));
+        wanted.forwarding = ways.map(|device| device.index).collect();
         wanted.forwards_v6 = wanted.networks.iter().any(|network| network.serves_v6);
     }
     host_networks(site, plan, devices, find, &mut wanted);
     wanted
+}
+
+impl Wanted {
+    /// The routers and the floating address bring packets for guests, on whichever devices they are.
+    pub(super) fn forward_from_outside(&mut self, plan: &HostPlan, addresses: &[Address]) {
+        let sources = Vec::from_iter(plan.fabric.peers.iter().map(|peer| peer.address).chain(plan.floating));
+        for own in addresses.iter().filter(|own| own.address.is_ipv4()) {
+            let is_way_in = IpNet::new(own.address, own.prefix)
+                .is_ok_and(|net| sources.iter().any(|source| net.contains(source)));
+            if is_way_in && !self.forwarding.contains(&own.device) {
+                self.forwarding.push(own.device);
+            }
+        }
+    }
 }
 
 fn for_network(
@@ -160,10 +175,8 @@ fn host_networks<'a>(
             HostNetwork::Cluster => ("cluster_device", Some(site.cluster_device.as_str())),
             HostNetwork::Storage => ("storage_device", site.storage_device.as_deref()),
         };
-        let bridge = device.and_then(&find).and_then(|device| {
-            let master = device.master.and_then(|index| devices.iter().find(|other| other.index == index));
-            [Some(device), master].into_iter().flatten().find(|device| matches!(device.kind, Kind::Bridge(_)))
-        });
+        let addressed = device.and_then(|name| Device::addressed(devices, name));
+        let bridge = addressed.filter(|device| matches!(device.kind, Kind::Bridge(_)));
         match (bridge, plan.ports.iter().find(|port| port.attachment == Attachment::Host(network))) {
             (Some(bridge), _) => wanted.other_names.push((bridge.index, network.bridge().to_owned())),
             (None, None) => {}

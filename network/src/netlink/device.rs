@@ -116,6 +116,15 @@ impl From<LinkMessage> for Device {
 }
 
 impl Device {
+    /// The device that has the addresses of the one with this name: its bridge if it is a port of one, or else itself.
+    pub(crate) fn addressed<'a>(devices: &'a [Device], name: &str) -> Option<&'a Device> {
+        let device = devices
+            .iter()
+            .find(|device| device.name == name || device.other_names.iter().any(|other| other == name))?;
+        let master = devices.iter().find(|other| Some(other.index) == device.master);
+        Some(master.filter(|master| matches!(master.kind, Kind::Bridge(_))).unwrap_or(device))
+    }
+
     fn read_families(&mut self, families: Vec<AfSpecUnspec>) {
         for family in families {
             match family {

@@ -260,3 +260,19 @@ fn long_lists_with_different_fields_and_families_decide_too() {
     }
     assert!(lab.host.program("nft", "list chain inet pvc in-1001").unwrap().contains("jump in-1001-part-"));
 }
+
+#[test]
+fn the_cluster_network_is_closed_if_its_device_is_a_port_of_a_bridge() {
+    let Some(lab) = Lab::new() else { return };
+    lab.host.ip(&[
+        "link add name br0 up type bridge",
+        "addr flush dev cluster0",
+        "link set cluster0 master br0",
+        "addr add 10.255.0.1/16 dev br0",
+    ]);
+    lab.other.ip(&["addr add 10.255.9.9/16 dev eth0"]);
+    let _listener = lab.other.run(|| std::net::TcpListener::bind("0.0.0.0:80")).expect("a listener");
+    assert!(lab.first.connects("10.255.9.9:80", SOON).is_some());
+    lab.host.firewall(site()).reconcile(&Lab::plan(&[], &[]));
+    assert!(lab.first.connects("10.255.9.9:80", NEVER).is_none());
+}

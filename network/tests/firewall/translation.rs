@@ -3,7 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 
-use pvc_model::network::host::HostPlan;
+use pvc_model::network::fabric::Peer;
+use pvc_model::network::host::{GatewayRole, HostPlan};
 use pvc_model::network::translation::Translation;
 use pvc_network::Site;
 
@@ -204,6 +205,48 @@ fn a_udp_peer_that_keeps_sending_follows_each_change_of_a_translation() {
         assert_eq!(udp_source(&client, "192.0.2.2:5000", &peer).as_deref(), Some(seen));
     }
     assert_eq!(host.complaint(), "");
+}
+
+#[test]
+fn udp_flows_that_began_while_the_host_lacked_an_outside_address_get_their_translation() {
+    let Some(lab) = Lab::new() else { return };
+    let addresses = vec![outside_address("192.0.2.50", "10.1.0.7")];
+    let plan = plan(Translation { nat: true, addresses, ..Translation::default() });
+    let mut host = lab.host.firewall(site());
+    host.reconcile(&plan);
+    let server = udp_socket(&lab.first, "0.0.0.0:5000");
+    let client = udp_socket(&lab.second, "0.0.0.0:6000");
+    client.send_to(b"!", "192.0.2.50:5000").expect("it is sent");
+    lab.host.ip(&["addr add 192.0.2.50/32 dev upstream0"]);
+    host.reconcile(&plan);
+    assert!(udp_source(&client, "192.0.2.50:5000", &server).is_some());
+
+    let peer = udp_socket(&lab.outside, "0.0.0.0:7000");
+    for (gateway_role, seen) in [(GatewayRole::CutOff, "192.0.2.1"), (plan.gateway_role, "192.0.2.50")] {
+        host.reconcile(&HostPlan { gateway_role, ..plan.clone() });
+        assert_eq!(udp_source(&server, "192.0.2.2:7000", &peer).as_deref(), Some(seen));
+    }
+    assert_eq!(host.complaint(), "");
+}
+
+#[test]
+fn a_udp_flow_that_went_through_another_coordinator_is_translated_when_the_way_is_back() {
+    let Some(lab) = Lab::new() else { return };
+    let mut plan = plan(Translation { nat: true, ..Translation::default() });
+    let mut host = lab.host.firewall(site());
+    host.reconcile(&plan);
+    let client = udp_socket(&lab.first, "0.0.0.0:6000");
+    for (way, router, seen) in
+        [(&lab.other, "10.255.0.2", "10.1.0.7"), (&lab.outside, "192.0.2.2", "192.0.2.1")]
+    {
+        way.ip(&["addr add 198.51.100.1/32 dev lo"]);
+        lab.host.ip(&[&format!("route replace 198.51.100.0/24 via {router}")]);
+        host.reconcile(&plan);
+        let server = udp_socket(way, "0.0.0.0:5000");
+        assert_eq!(udp_source(&client, "198.51.100.1:5000", &server).as_deref(), Some(seen));
+        plan.fabric.peers =
+            vec![Peer { name: name("router"), address: address("192.0.2.2"), asn: 64999, bfd: false }];
+    }
 }
 
 #[test]

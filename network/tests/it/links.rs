@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pvc_model::network::fabric::Peer;
 use pvc_model::network::host::GatewayRole;
 use pvc_model::network::{Attachment, HostNetwork};
 use pvc_network::gateway::Gateway;
@@ -312,5 +313,35 @@ fn the_kernel_says_when_something_changes() {
         assert!(timeout(soon, wake.changed()).await.expect("a device is told of"));
         netns.ip(&["addr", "add", "10.0.0.1/24", "dev", "br0"]);
         assert!(timeout(soon, wake.changed()).await.expect("an address is told of"));
+    });
+}
+
+#[test]
+fn a_coordinator_forwards_on_the_bridge_of_its_device_and_wherever_routers_are() {
+    if !can_run() {
+        return;
+    }
+    let (netns, dir) = host();
+    for line in [
+        "link add name br0 type bridge",
+        "link set cluster0 master br0",
+        "link add name second0 type veth peer name floating0",
+        "addr add 192.0.2.1/24 dev second0",
+        "addr add 198.51.100.1/24 dev floating0",
+        "addr add 203.0.113.1/24 dev far",
+    ] {
+        netns.ip(&Vec::from_iter(line.split(' ')));
+    }
+    let site = site("hv1", "10.255.0.1", dir.path());
+    netns.within(|| async {
+        let mut plan = plan(GatewayRole::Standby, &[managed(7, &["10.0.7.1/24"])]);
+        let address = "192.0.2.2".parse().expect("an address");
+        plan.fabric.peers =
+            vec![Peer { name: "second".parse().expect("a name"), address, asn: 64999, bfd: false }];
+        plan.floating = "198.51.100.9".parse().ok();
+        settle(&mut Links::new(site), &plan).await;
+        for (device, value) in [("br0", "1"), ("second0", "1"), ("floating0", "1"), ("far", "0")] {
+            assert_eq!(setting(&netns, &format!("net.ipv4.conf.{device}.forwarding")), value, "{device}");
+        }
     });
 }
