@@ -304,6 +304,8 @@ def test_a_cluster_comes_back_with_a_reused_name_and_a_forwarder_in_a_vm(hosts, 
         new.holds("dns-data", "older")
         new.holds("data", "newer")
         assert "10.47.1.53" in pvc("network fabric info", text=True)
+        pvc("vm remove dns")
+        new.holds("dns-data", "older")
 
 
 @pytest.mark.parametrize("state", ["before", "after"])
@@ -632,3 +634,49 @@ def test_a_copy_records_the_damage_that_it_finds_in_its_source(hosts):
     refused("backup repository copy vault offsite", "1 damaged backup not copied")
     assert [backup.get("damaged", False) for backup in pvc("backup list web -r vault")["backups"]] == [True, False]
     assert len(pvc("backup repository info vault")["status"]["damagedFiles"]) == 1
+
+
+def test_a_cluster_comes_back_with_disks_that_were_renamed_and_passed_on(hosts, logs):
+    vault = add_repository("vault")
+    for name in ("db-data", "db-new", "a-data", "one", "two", "web-data"):
+        import_volume(name)
+    pvc("backup create volume/a-data")
+    for vm, disks in [("db", "--disk db-data"), ("a", "--disk a-data"), ("b", ""), ("swap", "--disk one --disk two")]:
+        pvc(f"vm create {vm} {SMALL} {disks}")
+        pvc(f"backup create {vm}")
+    pvc(f"vm create web {SMALL} --disk web-data")
+    pvc("backup create volume/db-new")
+    pvc("backup create --cluster")
+    pvc("vm disk remove a a-data")
+    for pair in ["db-data db-old", "db-new db-data", "a-data b-data", "one three", "two one", "three two"]:
+        volume(f"rename {pair}")
+    pvc("vm disk add db db-data")
+    pvc("vm disk add b b-data")
+    pvc("backup create --cluster")
+    pvc("vm disk remove web web-data")
+    volume("rename web-data archive")
+    import_volume("web-data", "newer")
+    pvc("vm disk add web web-data")
+    pvc("backup create web")
+    pvc("backup create volume/archive")
+
+    with another_cluster(hosts, "b", logs) as new, at(new):
+        message = pvc(f"cluster restore --from {vault} --key-file {KEY}")["message"]
+        assert "its disk a-data is volume/b-data now" in message
+        for vm, files in [("db", ["db-data", "db-new"]), ("a", []), ("b", ["a-data"]), ("swap", ["one", "two"]), ("web", ["newer"])]:
+            for disk, file in zip(pvc(f"vm info {vm}")["spec"].get("disks", []), files, strict=True):
+                new.holds(disk["volume"], file)
+        new.holds("archive", "web-data")
+
+
+def test_a_vm_that_is_chosen_by_its_tag_gets_the_network_of_its_backup(hosts, logs):
+    vault = add_repository("vault")
+    pvc(LAN)
+    create_vm("web", options="--tag prod")
+    pvc("backup create --cluster")
+    pvc("vm network add web lan")
+    pvc("backup create web")
+
+    with another_cluster(hosts, "b", logs) as new, at(new):
+        pvc(f"cluster restore --from {vault} --key-file {KEY} --tag prod")
+        assert [nic["network"] for nic in pvc("vm info web")["spec"]["nics"]] == ["1001"]

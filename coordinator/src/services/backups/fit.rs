@@ -337,8 +337,16 @@ impl Fitting<'_> {
             };
             match self.world.networks.get(&vni.name()) {
                 None if has_left(&nic) && spec.raw_xml.is_empty() => {
-                    notes
-                        .push(format!("it had left network {vni} after the backup, so that NIC is left out"));
+                    notes.push(
+                        match self.in_state().is_some_and(|vm| vm.meta.updated > time_of(self.backup)) {
+                            true => {
+                                format!("it had left network {vni} after the backup, so that NIC is left out")
+                            }
+                            false => {
+                                format!("network {vni} is newer than the state, so that NIC is left out")
+                            }
+                        },
+                    );
                     continue;
                 }
                 None if is_management(vni) && spec.raw_xml.is_empty() => {

@@ -1,13 +1,15 @@
 //! Does the stages of a restore that need a host or the repository.
 
+use std::collections::BTreeSet;
+
 use futures::future::try_join_all;
 use pvc_model::backup::{BackupTask, Fallback, Repository, RestoreCourse, RestoreMode, Salvage, Work, short};
 use pvc_model::command::{BackupCommand, BackupOutcome, RestoreStep, is_discarded};
 use pvc_model::task::{self, TaskFile};
 use pvc_model::volume::VolumePhase;
-use pvc_model::{Rejection, Role, Task, Vm, World, storage};
+use pvc_model::{Name, Rejection, Role, Task, Vm, World, storage};
 use pvc_proto::internal::v1::{self as wire, FetchJob, HostFirmwareRequest};
-use pvc_proto::v1::Backup;
+use pvc_proto::v1::{Backup, VmSpec};
 use tonic::Status;
 
 use super::catalog::{self, Subject, described};
@@ -82,9 +84,28 @@ impl Stages<'_> {
             report(self.shared, RestoreStep::NameNics { vm: vm.uid(), order: saved.seed_nics }).await?;
         }
         if !is_copy && !saved.attached.is_empty() {
-            report(self.shared, RestoreStep::MarkAttached { vm: vm.uid(), volumes: saved.attached }).await?;
+            let mut volumes = self.present_names(&saved.spec, &saved.attached)?;
+            volumes.extend(saved.attached);
+            report(self.shared, RestoreStep::MarkAttached { vm: vm.uid(), volumes }).await?;
         }
         Ok(())
+    }
+
+    /// The names under which these disks of the backup are restored. They differ if other volumes have got theirs.
+    fn present_names(&self, saved: &VmSpec, wanted: &BTreeSet<Name>) -> Result<BTreeSet<Name>, Status> {
+        let Work::Restore { replaces, .. } = &self.job.work else { return Ok(BTreeSet::new()) };
+        let mut names = BTreeSet::new();
+        for (file, name) in self.job.files.iter().filter(|file| file.volume.is_some()).zip(replaces) {
+            let disk = saved
+                .disks
+                .iter()
+                .filter(|disk| !disk.cdrom)
+                .nth(fetch_job(self.backup, file)?.disk as usize);
+            if disk.is_some_and(|disk| wanted.iter().any(|own| own.as_str() == disk.volume)) {
+                names.insert(name.clone());
+            }
+        }
+        Ok(names)
     }
 
     async fn copy(&self) -> Result<(), Status> {

@@ -261,8 +261,19 @@ impl<'a> Planner<'a> {
 
     async fn add_vms(&self, index: &Index<'_>, contents: &mut Contents) -> Result<(), Status> {
         let old = &self.saved.world;
-        let mut vms: Vec<(Uid, Option<&Arc<Vm>>)> =
-            old.vms.values().filter(|vm| !self.is_skipped(vm)).map(|vm| (vm.uid(), Some(vm))).collect();
+        let mut vms: Vec<(Uid, Option<&Arc<Vm>>)> = Vec::new();
+        for vm in old.vms.values().filter(|vm| !self.is_skipped(vm)) {
+            let own = index.get(&vm.uid()).map_or(&[][..], Vec::as_slice);
+            // An older backup with its UUID is that of a trial import.
+            if old.copied_ahead(&vm.meta.name).is_some()
+                && !own.iter().any(|backup| self.is_after_state(backup))
+            {
+                let reason = "it was only copied ahead: import it again".to_owned();
+                contents.left.push(Left { subject: vm.subject(), reason });
+            } else {
+                vms.push((vm.uid(), Some(vm)));
+            }
+        }
         let unknown = index
             .iter()
             .filter(|(uid, own)| own[0].subject.starts_with("vm/") && old.vm_by_uid(**uid).is_none());
@@ -290,12 +301,15 @@ impl<'a> Planner<'a> {
                 (None, Some(backup)) => self.spec(backup).await?,
                 (None, None) => None,
             };
-            // It may have been tagged after the state.
+            // It may have got tags, NICs and CDs after the state.
             if let Some(backup) = item.backup.as_ref().filter(|backup| self.is_after_state(backup))
-                && let Some(spec) =
-                    spec.as_mut().filter(|spec| !self.tags.is_empty() && spec.tags.is_disjoint(self.tags))
+                && let Some(spec) = spec.as_mut()
+                && let Some(newer) = self.spec(backup).await?
             {
-                spec.tags.extend(self.spec(backup).await?.into_iter().flat_map(|newer| newer.tags));
+                spec.tags.extend(newer.tags);
+                spec.nics = newer.nics;
+                spec.disks.retain(|disk| !disk.cdrom);
+                spec.disks.extend(newer.disks.into_iter().filter(|disk| disk.cdrom));
             }
             item.notes
                 .extend(saved.is_none().then(|| "it is newer than the state, so it stays off".to_owned()));
@@ -367,6 +381,8 @@ impl<'a> Planner<'a> {
         contents.volumes.retain(|VolumeItem { item, .. }| {
             attached.contains(&item.uid) || needed.contains(&item.uid) && item.backup.is_some()
         });
-        contents.left.clear();
+        // The earlier namesake of a chosen VM may have been renamed, and still have the tag.
+        let chosen: BTreeSet<String> = contents.vms.iter().map(|vm| vm.item.subject()).collect();
+        contents.left.retain(|left| chosen.contains(&left.subject));
     }
 }

@@ -90,6 +90,29 @@ pub(super) fn unproven_bridges(world: &World, vms: &[VmItem]) -> Vec<RestorePart
     parts
 }
 
+/// What a rehearsal's VMs do without, and the real ones need: VLANs of the site, and disks that are in no backup.
+pub(super) fn unrehearsed(here: &World, saved: &World, vms: &[VmItem]) -> Vec<RestorePart> {
+    let mut parts = Vec::new();
+    let mut bridged = BTreeSet::new();
+    for vm in vms.iter().filter(|vm| vm.was_running) {
+        let Some(spec) = &vm.spec else { continue };
+        let foreign = spec.foreign_disks();
+        if !foreign.is_empty() {
+            let reason = format!("its XML has disks that are in no backup: {}", listed(foreign));
+            parts.push(part(format!("disks/{}", vm.item.name), RestoreAction::Missing, [reason]));
+        }
+        let networks =
+            spec.nics.iter().filter_map(|nic| saved.networks.get(&nic.attachment.network()?.name()));
+        bridged
+            .extend(networks.filter(|network| network.managed().is_none()).map(|network| network.vni.name()));
+    }
+    for network in bridged.into_iter().filter(|network| !here.networks.contains_key(network)) {
+        let reason = "it is bridged, and needs a device of these hosts: add it here".to_owned();
+        parts.push(part(format!("network/{network}"), RestoreAction::Missing, [reason]));
+    }
+    parts
+}
+
 pub(super) fn of(
     shared: &Shared,
     here: Here<'_>,
@@ -133,6 +156,7 @@ pub(super) fn of(
     }
     if is_rehearsal {
         parts.extend(unproven_bridges(here.world, &contents.vms));
+        parts.extend(unrehearsed(here.world, &saved.world, &contents.vms));
     }
 
     let vms = contents.vms.iter().filter(|vm| vm.item.backup.is_some());

@@ -214,13 +214,12 @@ async fn a_vms_disk_gets_no_data_of_the_one_that_had_its_name() {
 
 #[tokio::test]
 async fn a_disk_whose_name_another_vm_has_got_since_the_state_is_restored_beside_that() {
-    let created = |mut backup: Backup, seconds: u64| {
-        backup.disks[0].create_time = Some(pvc_proto::convert::wire_time(Timestamp(seconds * 1000)));
-        backup
-    };
     let vault = |older: Backup, newer_disk: u64| {
         let objects = [web(&["data"]), Object::Vm(vm(meta("db", 2, 1), &[])), volume(meta("data", 3, 1))];
-        Vault::with(objects, [created(older, 1), created(backup("vm/db", 2, 110, &["data"]), newer_disk)])
+        Vault::with(
+            objects,
+            [of_disk_from(older, 1), of_disk_from(backup("vm/db", 2, 110, &["data"]), newer_disk)],
+        )
     };
     for time in [10, 102] {
         let vault = vault(backup("vm/web", 1, time, &["data"]), 105);
@@ -239,6 +238,40 @@ async fn a_disk_whose_name_another_vm_has_got_since_the_state_is_restored_beside
     let moved = vault(backup("vm/web", 1, 10, &["data"]), 1);
     assert_eq!(moved.sources().await, "vm/db@110 vm/web@10");
     assert_eq!(moved.contents().await.vms[1].item.notes, ["another VM has its disk data in a newer backup"]);
+}
+
+/// Its first disk was created then.
+fn of_disk_from(mut backup: Backup, seconds: u64) -> Backup {
+    backup.disks[0].create_time = Some(pvc_proto::convert::wire_time(Timestamp(seconds * 1000)));
+    backup
+}
+
+#[tokio::test]
+async fn a_volume_with_a_backup_from_after_the_state_is_restored() {
+    let replaced = [
+        of_disk_from(backup("vm/web", 1, 110, &["data"]), 105),
+        of_disk_from(backup("volume/archive", 3, 111, &["archive"]), 1),
+    ];
+    let vault = Vault::with([web(&["data"]), volume(meta("data", 3, 1))], replaced);
+    assert_eq!(vault.sources().await, "vm/web@110 volume/archive@111");
+    let web_item = &vault.contents().await.vms[0];
+    assert_eq!((web_item.attach.len(), web_item.without.len()), (0, 0));
+
+    let Object::Volume(mut uploading) = volume(meta("image", 3, 99)) else { unreachable!() };
+    uploading.status.phase = pvc_model::volume::VolumePhase::Creating;
+    let vault = Vault::with([Object::Volume(uploading)], [backup("volume/image", 3, 110, &["image"])]);
+    assert_eq!(vault.sources().await, "volume/image@110");
+
+    for (created, wanted) in [(1, "vm/web@10"), (105, "vm/web@10 volume/data-restored@110")] {
+        let backups = [
+            of_disk_from(backup("vm/web", 1, 10, &["data"]), 1),
+            of_disk_from(backup("volume/data", 4, 110, &["data"]), created),
+        ];
+        assert_eq!(
+            Vault::with([web(&["data"]), volume(meta("data", 3, 1))], backups).sources().await,
+            wanted
+        );
+    }
 }
 
 #[tokio::test]
@@ -411,6 +444,22 @@ async fn a_hand_made_bridge_is_missing_while_no_vm_runs_on_it() {
     let contents = Vault::with([Object::Vm(saved.clone())], [backup("vm/web", 1, 10, &[])]).contents().await;
     let missing = preview::unproven_bridges(&world([Object::Vm(saved)]), &contents.vms);
     assert_eq!(Vec::from_iter(missing.iter().map(|part| part.subject.as_str())), ["bridge/vmbr0"]);
+}
+
+#[tokio::test]
+async fn a_rehearsal_misses_a_bridged_network_that_this_site_lacks() {
+    let vni = Vni::new(30).unwrap();
+    let spec =
+        NetworkSpec { description: name("office"), mtu: None, kind: NetworkKind::Bridged { device: None } };
+    let network = Object::Network(Network { meta: meta("30", 9, 1), vni, spec });
+    let mut saved = vm(meta("web", 1, 1), &[]);
+    saved.desired = Power::On;
+    saved.spec.nics.push(Nic::new(Attachment::Network(vni)));
+    let contents = Vault::with([Object::Vm(saved)], [backup("vm/web", 1, 10, &[])]).contents().await;
+    let with_network = world([network]);
+    let missing = preview::unrehearsed(&world([]), &with_network, &contents.vms);
+    assert_eq!(Vec::from_iter(missing.iter().map(|part| part.subject.as_str())), ["network/30"]);
+    assert_eq!(preview::unrehearsed(&with_network, &with_network, &contents.vms), []);
 }
 
 fn image(meta: Meta) -> Object {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pvc_model::vm::Disk;
 use pvc_model::volume::VolumePhase;
-use pvc_model::{Name, Uid, Volume, World};
+use pvc_model::{Name, Timestamp, Uid, Volume, World};
 use pvc_proto::v1::Backup;
 use tonic::Status;
 
@@ -32,6 +32,48 @@ fn disk_names(backup: &Backup) -> impl Iterator<Item = Name> {
     backup.disks.iter().filter(|disk| !disk.image).filter_map(|disk| disk.volume.parse().ok())
 }
 
+/// A disk in a backup.
+#[derive(Clone)]
+struct SavedDisk<'a> {
+    backup: &'a Backup,
+    name: Name,
+}
+
+/// The disks of all usable backups.
+#[derive(Default)]
+struct SavedDisks<'a> {
+    by_name: BTreeMap<Name, Vec<SavedDisk<'a>>>,
+    by_creation: BTreeMap<Timestamp, Vec<SavedDisk<'a>>>,
+}
+
+impl<'a> SavedDisks<'a> {
+    fn of(planner: &Planner<'a>) -> Self {
+        let mut all = SavedDisks::default();
+        for backup in planner.usable().filter(|backup| !is_state(backup)) {
+            for name in backup.disks.iter().filter_map(|disk| disk.volume.parse::<Name>().ok()) {
+                if let Some(created) = disk_created(backup, &name) {
+                    all.by_creation
+                        .entry(created)
+                        .or_default()
+                        .push(SavedDisk { backup, name: name.clone() });
+                }
+                all.by_name.entry(name.clone()).or_default().push(SavedDisk { backup, name });
+            }
+        }
+        all
+    }
+
+    /// Those that may be this volume, also from before a rename. Newest first.
+    fn like(&self, volume: &Volume) -> Vec<&SavedDisk<'a>> {
+        let meta = &volume.meta;
+        let renamed =
+            self.by_creation.get(&meta.created).into_iter().flatten().filter(|disk| disk.name != meta.name);
+        let mut found: Vec<_> = self.by_name.get(&meta.name).into_iter().flatten().chain(renamed).collect();
+        found.sort_by_key(|disk| Reverse(time_of(disk.backup)));
+        found
+    }
+}
+
 pub(super) async fn add(
     planner: &Planner<'_>,
     index: &Index<'_>,
@@ -40,20 +82,16 @@ pub(super) async fn add(
     let old = &*planner.saved.world;
     let claims = claims(planner, index, &contents.vms).await?;
     let skipped = skipped(planner);
-    let mut by_name: BTreeMap<&str, Vec<&Backup>> = BTreeMap::new();
-    for backup in planner.usable().filter(|backup| !is_state(backup)) {
-        backup.disks.iter().for_each(|disk| by_name.entry(&disk.volume).or_default().push(backup));
-    }
+    let saved_disks = SavedDisks::of(planner);
     for volume in old.volumes.values().filter(|volume| !claims.covered.contains(&volume.meta.uid)) {
-        if skipped.contains(&volume.meta.name) || volume.status.phase != VolumePhase::Ready {
+        let own = index.get(&volume.meta.uid).map_or(&[][..], Vec::as_slice);
+        let was_unwanted = skipped.contains(&volume.meta.name) || volume.status.phase != VolumePhase::Ready;
+        if was_unwanted && !has_outlived_state(planner, index, volume) {
             continue;
         }
-        let own = index.get(&volume.meta.uid).map_or(&[][..], Vec::as_slice);
-        let namesakes = by_name.get(volume.meta.name.as_str()).map_or(&[][..], Vec::as_slice);
-        let mut found = item(planner, volume, own, namesakes).await?;
+        let mut found = item(planner, volume, own, &saved_disks.like(volume)).await?;
         if claims.displaced.contains(&volume.meta.uid) && claims.names.contains_key(&found.item.name) {
-            found.item.notes.push(format!("a newer volume has its name, {}", found.item.name));
-            found.item.name = found.item.name.restored();
+            give_way(&mut found.item, "a newer volume");
         }
         contents.volumes.push(found);
     }
@@ -62,11 +100,20 @@ pub(super) async fn add(
     });
     for (uid, own) in unknown {
         let last = own.iter().copied().find(|backup| planner.is_after_state(backup));
-        if let Some(name) = planner.last_name(None, last).filter(|name| !claims.names.contains_key(name)) {
-            contents
-                .volumes
-                .push(VolumeItem { item: Item::new(*uid, name, false, planner.pick(None, own)), disk: None });
+        let Some((last, name)) = last.zip(planner.last_name(None, last)) else { continue };
+        let mut item = Item::new(*uid, name, false, planner.pick(None, own));
+        if let Some(vm) = claims.names.get(&item.name) {
+            let of_vm =
+                contents.vms.iter().find(|one| one.item.uid == *vm).and_then(|vm| vm.item.backup.as_ref());
+            let theirs = of_vm.and_then(|backup| disk_created(backup, &item.name));
+            let is_other =
+                theirs.zip(disk_created(last, &item.name)).is_some_and(|(theirs, own)| theirs != own);
+            if !is_other {
+                continue;
+            }
+            give_way(&mut item, "a VM's disk");
         }
+        contents.volumes.push(VolumeItem { item, disk: None });
     }
     let Contents { vms, volumes, left } = contents;
     planner.keep_last_namesakes(volumes, |volume| &volume.item, left);
@@ -77,7 +124,32 @@ pub(super) async fn add(
         by_name.extend(old.volumes_with_uid(item.uid).map(|saved| (&saved.meta.name, item)));
     }
     vms.iter_mut().for_each(|vm| connect(planner, vm, &claims, &by_name));
+    for VolumeItem { item, disk } in &*volumes {
+        let Some((backup, disk)) = item.backup.as_ref().zip(disk.as_ref()) else { continue };
+        let has_it = |vm: &&mut VmItem| vm.item.backup.as_ref().is_some_and(|own| own.id == backup.id);
+        if let Some(vm) = vms.iter_mut().find(has_it).filter(|vm| can_do_without(vm, disk, &claims))
+            && vm.without.insert(disk.clone())
+        {
+            vm.item.notes.push(format!("its disk {disk} is volume/{} now", item.name));
+        }
+    }
     Ok(())
+}
+
+/// An XML names its disks.
+fn can_do_without(vm: &VmItem, disk: &Name, claims: &Claims) -> bool {
+    let is_own = claims.names.get(disk) == Some(&vm.item.uid) || vm.namesakes.contains(disk);
+    !is_own && vm.spec.as_ref().is_some_and(|spec| spec.raw_xml.is_empty())
+}
+
+/// Whether it has a backup of its own from after the state. Then it is wanted, whatever the state says of it.
+fn has_outlived_state(planner: &Planner<'_>, index: &Index<'_>, volume: &Volume) -> bool {
+    index.get(&volume.meta.uid).is_some_and(|own| own.iter().any(|backup| planner.is_after_state(backup)))
+}
+
+fn give_way(item: &mut Item, to: &str) {
+    item.notes.push(format!("{to} has its name, {}", item.name));
+    item.name = item.name.restored();
 }
 
 /// The volumes of VMs that are not restored, and the remains of tasks.
@@ -126,7 +198,7 @@ async fn claims(planner: &Planner<'_>, index: &Index<'_>, vms: &[VmItem]) -> Res
             for volume in names.iter().filter_map(|name| old.volumes.get(name)) {
                 let meta = &volume.meta;
                 let is_other = is_other_volume(backup, &meta.name, &planner.saved.backup.cluster_id, meta);
-                if is_other && is_needed_beside(old, volume, vm, vms) {
+                if is_other && is_needed_beside(planner, index, volume, vm, vms) {
                     claims.displaced.insert(meta.uid);
                 } else {
                     claims.covered.insert(meta.uid);
@@ -145,17 +217,19 @@ async fn claims(planner: &Planner<'_>, index: &Index<'_>, vms: &[VmItem]) -> Res
             if has_newer && saved.spec.raw_xml.is_empty() || claims.covered.contains(&volume.meta.uid) {
                 continue;
             }
-            let name = match names.contains(&disk.volume) {
+            let is_other = |name: &Name, volume: &Volume| {
+                is_other_volume(backup, name, &planner.saved.backup.cluster_id, &volume.meta)
+            };
+            let name = match names.contains(&disk.volume) && !is_other(&disk.volume, volume) {
                 true => Some(disk.volume.clone()),
                 false => former_name(planner, backup, disk).await?,
             };
-            let is_its_disk = |name: &Name| {
-                disk_names(backup).any(|had| had == *name)
-                    && !is_other_volume(backup, name, &planner.saved.backup.cluster_id, &volume.meta)
-            };
+            let is_its_disk =
+                |name: &Name| disk_names(backup).any(|had| had == *name) && !is_other(name, volume);
             let Some(name) = name.filter(is_its_disk) else { continue };
             let is_in_use = old.volumes.contains_key(&name) || !names.contains(&name);
-            let is_given_away = is_in_use && saved.volume_names().all(|own| *own != name);
+            let is_given_away = is_in_use && saved.volume_names().all(|own| *own != name)
+                || old.volumes.get(&name).is_some_and(|successor| is_other(&name, successor));
             if is_given_away && saved.spec.raw_xml.is_empty() && !planner.is_after_state(backup) {
                 claims.namesakes.entry(vm).or_default().insert(name);
                 claims.covered.insert(volume.meta.uid);
@@ -169,12 +243,22 @@ async fn claims(planner: &Planner<'_>, index: &Index<'_>, vms: &[VmItem]) -> Res
 }
 
 /// False: the disk that `vm` has under its name has replaced it. An XML names its disks, so they can't be renamed.
-fn is_needed_beside(old: &World, volume: &Volume, vm: Uid, restored: &[VmItem]) -> bool {
+fn is_needed_beside(
+    planner: &Planner<'_>,
+    index: &Index<'_>,
+    volume: &Volume,
+    vm: Uid,
+    restored: &[VmItem],
+) -> bool {
+    let old = &planner.saved.world;
+    let has_outlived = has_outlived_state(planner, index, volume);
     let user = old.volume_user(&volume.meta.name).and_then(|user| old.vms.get(user));
     user.is_none_or(|user| {
-        user.uid() != vm
-            && user.spec.raw_xml.is_empty()
-            && restored.iter().any(|other| other.item.uid == user.uid())
+        if user.uid() == vm {
+            return has_outlived;
+        }
+        user.spec.raw_xml.is_empty()
+            && (has_outlived || restored.iter().any(|other| other.item.uid == user.uid()))
     })
 }
 
@@ -187,12 +271,12 @@ async fn former_name(planner: &Planner<'_>, backup: &Backup, disk: &Disk) -> Res
         .map(|was| was.volume))
 }
 
-/// `namesakes`: the backups that have a disk with its name. Both are newest first.
+/// `own` and `alike` are newest first.
 async fn item(
     planner: &Planner<'_>,
     volume: &Volume,
     own: &[&Backup],
-    namesakes: &[&Backup],
+    alike: &[&SavedDisk<'_>],
 ) -> Result<VolumeItem, Status> {
     let meta = &volume.meta;
     let is_intact = |backup: &Backup| {
@@ -205,26 +289,22 @@ async fn item(
     let is_better =
         |backup: &Backup| intact.is_none_or(|intact| !volume.spec.image && time_of(backup) > time_of(intact));
     let mut candidates = own.to_vec();
-    for backup in
-        namesakes.iter().copied().filter(|backup| backup.subject_uid != volume.backup_uid().to_string())
+    let mut names_in_backups: BTreeMap<&str, &Name> = BTreeMap::new();
+    for SavedDisk { backup, name } in
+        alike.iter().filter(|disk| disk.backup.subject_uid != volume.backup_uid().to_string())
     {
         let could_have_it =
             backup.cluster_id == planner.saved.backup.cluster_id && time_of(backup) >= meta.created;
-        if !could_have_it
-            || is_other_volume(backup, &meta.name, &backup.cluster_id, meta)
-            || !is_better(backup)
-        {
+        if !could_have_it || is_other_volume(backup, name, &backup.cluster_id, meta) || !is_better(backup) {
             continue;
         }
-        let is_unchanged = meta.updated <= time_of(backup) && !planner.is_after_state(backup);
+        let is_unchanged =
+            *name == meta.name && meta.updated <= time_of(backup) && !planner.is_after_state(backup);
         if is_unchanged
-            || planner
-                .history
-                .volume(backup, &meta.name)
-                .await?
-                .is_some_and(|then| is_same_volume(&then, meta))
+            || planner.history.volume(backup, name).await?.is_some_and(|then| is_same_volume(&then, meta))
         {
             candidates.push(backup);
+            names_in_backups.insert(&backup.id, name);
             if is_intact(backup) {
                 break;
             }
@@ -239,15 +319,16 @@ async fn item(
         .map(|backup| backup.subject.clone())
         .filter(|subject| subject.starts_with("vm/"));
     item.notes.extend(of_vm.as_ref().map(|vm| format!("it was a disk of {vm} then")));
-    Ok(VolumeItem { item, disk: of_vm.map(|_| meta.name.clone()) })
+    let saved_name =
+        item.backup.as_ref().and_then(|backup| names_in_backups.get(backup.id.as_str()).copied());
+    let disk = of_vm.and(saved_name).cloned();
+    Ok(VolumeItem { item, disk })
 }
 
 /// Says which volumes the VM needs, and which disks of its backup it leaves to others.
 fn connect(planner: &Planner<'_>, vm: &mut VmItem, claims: &Claims, volumes: &BTreeMap<&Name, &Item>) {
     let (Some(spec), Some(backup)) = (&vm.spec, &vm.item.backup) else { return };
     vm.namesakes = claims.namesakes.get(&vm.item.uid).cloned().unwrap_or_default();
-    // Its XML names its disks.
-    let is_fixed = !spec.raw_xml.is_empty();
     let images =
         backup.disks.iter().filter(|disk| disk.image).filter_map(|disk| disk.volume.parse::<Name>().ok());
     vm.needs.extend(images.filter_map(|image| Some(volumes.get(&image)?.uid)));
@@ -285,8 +366,7 @@ fn connect(planner: &Planner<'_>, vm: &mut VmItem, claims: &Claims, volumes: &BT
     vm.item.notes.extend(younger.map(|volume| {
         format!("{} is younger than the backup, and gets the data of the disk before it", volume.meta.name)
     }));
-    let is_own = |name: &Name| claims.names.get(name) == Some(&vm.item.uid) || vm.namesakes.contains(name);
-    for name in disk_names(backup).filter(|name| !is_fixed && !is_own(name)) {
+    for name in Vec::from_iter(disk_names(backup).filter(|name| can_do_without(vm, name, claims))) {
         if claims.names.contains_key(&name)
             || volumes.get(&name).is_some_and(|volume| volume.backup.is_some())
         {
