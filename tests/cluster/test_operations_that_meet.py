@@ -382,3 +382,13 @@ def test_a_local_disk_stays_sparse_in_a_migration(start_cluster):
     (copy,) = (hosts.folder / "hosts/hv2/var-lib-pvc/own").glob("*.raw")
     assert copy.stat().st_blocks * 512 < 32 * MIB
     command("cmp", copy, "root")
+
+
+def test_a_guest_whose_disk_has_grown_during_its_pause_learns_that_after_a_migration(start_cluster, guest):
+    hosts = start_with_agent(start_cluster, guest, SIZE_PRINTER, host_count=2)
+    hosts.local("exec hv1 virsh suspend db")
+    wait_for("its pause", lambda: pvc("vm info db")["status"]["observed"].get("paused"))
+    volume("resize db 8M")
+    pvc("vm migrate db -t hv2")
+    pvc("vm start db")
+    wait_for("the new size", lambda: "8192 vda" in pvc("vm log db", text=True), within=30, every=1)

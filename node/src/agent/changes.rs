@@ -56,6 +56,8 @@ pub(super) struct ChangeMemory {
     removed: BTreeSet<Uid>,
     /// A copy of its disks has ended, which may have throttled its writes.
     pub may_be_throttled: bool,
+    /// A disk has left the guest unasked. An operating system can eject one.
+    pub lacks_disk: bool,
     problem: String,
     deferred: String,
     again_at: Option<Instant>,
@@ -68,7 +70,10 @@ impl ChangeMemory {
         let differs =
             !self.is_applied(wanted) || wanted.leaving.keys().any(|removal| !self.removed.contains(removal));
         let waits = self.again_at.is_some_and(|at| now < at);
-        (differs || self.may_be_throttled) && !waits && !guest.outgoing && guest.state == GuestState::Running
+        (differs || self.may_be_throttled || self.lacks_disk)
+            && !waits
+            && !guest.outgoing
+            && guest.state == GuestState::Running
     }
 
     /// After a failure, the guest may have a part of a change, even if that was taken back.
@@ -80,6 +85,12 @@ impl ChangeMemory {
     /// Whether the guest has other disks, and no attempt to change them has failed.
     pub fn is_pending(&self, wanted: &Wanted) -> bool {
         self.problem.is_empty() && self.has.as_ref().is_some_and(|has| has.disks != wanted.disks)
+    }
+
+    /// Whether the guest was last told a smaller size of this volume.
+    pub fn is_outgrown_by(&self, volume: &Volume) -> bool {
+        let mut disks = self.has.iter().flat_map(|has| &has.disks);
+        disks.any(|(disk, size)| disk.volume == volume.meta.name && *size < volume.status.size_bytes)
     }
 
     /// The guest is started with this. Only the hypervisor's word counts for removed disks.
@@ -113,6 +124,7 @@ impl ChangeMemory {
         self.again_at = (!problem.is_empty()).then(|| now + TRY_AGAIN);
         self.removed = removed;
         self.may_be_throttled = false;
+        self.lacks_disk = false;
         self.deferred = deferred.join("; ");
         if problem.is_empty() {
             self.has = Some(wanted);
@@ -172,6 +184,32 @@ pub(super) async fn put_right(hypervisor: Arc<dyn Hypervisor>, pools: &Pools, wi
         }
     }
     Outcome { problem: problems.join("; "), ..outcome }
+}
+
+/// Whether the guest is known to lack one of these volumes.
+pub(super) async fn lacks_any(hypervisor: &dyn Hypervisor, uid: Uid, volumes: &BTreeSet<Uid>) -> bool {
+    if volumes.is_empty() {
+        return false;
+    }
+    hypervisor.disks(uid).await.is_ok_and(|disks| {
+        let plugged = disks.iter().filter_map(|disk| disk.source.as_ref()).flat_map(DiskSource::uuids);
+        !volumes.is_subset(&plugged.collect())
+    })
+}
+
+/// Tells a guest the sizes of its disks before it migrates. The target opens them at their present sizes, and would tell it nothing.
+pub(super) async fn announce_growth(
+    hypervisor: &dyn Hypervisor,
+    pools: &Pools,
+    uid: Uid,
+    volumes: &[Volume],
+) {
+    for volume in volumes {
+        let Ok(source) = attach::attach(pools, volume).await else { continue };
+        if let Err(error) = hypervisor.disk_grown(uid, &source, volume.status.size_bytes).await {
+            tracing::warn!(%uid, volume = %volume.meta.name, %error, "the guest was not told the size of its disk");
+        }
+    }
 }
 
 /// Takes the removed disks. Returns the removals that are complete, and what prevents the others.

@@ -181,11 +181,7 @@ impl Firmware {
         let Some(pool) = &self.pool else { return Ok(()) };
         let saved_before = self.is_newest_here();
         for (part, file) in self.host_files() {
-            let here = match std::fs::read(file) {
-                Ok(here) => here,
-                Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                Err(error) => return Err(self.failed("read its TPM state", error)),
-            };
+            let Some(here) = self.read_here(&file)? else { continue };
             // The epoch may have changed while the guest ran. If the pool fails now, its older state must not replace this one.
             if self.directory().join(MARK).exists() {
                 self.mark().map_err(|error| self.failed("record the owner of its TPM state", error))?;
@@ -208,6 +204,31 @@ impl Firmware {
         Ok(())
     }
 
+    /// Saves the state of the running guest with a snapshot of its first disk. The pool may lack it: it gets each change some seconds
+    /// later, and a local pool has nothing just after a migration.
+    pub async fn save_with(
+        &self,
+        pool: &dyn StorageDriver,
+        volume: Uid,
+        snapshot: &Name,
+    ) -> Result<(), StorageError> {
+        pool.save_state(self.vm, volume, snapshot).await?;
+        for (part, file) in self.host_files() {
+            if let Some(here) = self.read_here(&file)? {
+                pool.keep_snapshot_state(volume, snapshot, part, here).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn read_here(&self, file: &Path) -> Result<Option<Vec<u8>>, StorageError> {
+        match std::fs::read(file) {
+            Ok(here) => Ok(Some(here)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(self.failed("read its TPM state", error)),
+        }
+    }
+
     /// The guest has ended: from now on the pool alone has it, whatever host the VM is started on next.
     pub async fn save_last(&self) -> Result<(), StorageError> {
         self.save().await?;
@@ -218,6 +239,14 @@ impl Firmware {
             tracing::warn!(vm = %self.name, %error, "the VM's TPM state could not be deleted from this host");
         }
         Ok(())
+    }
+
+    /// Call this before the guest migrates here. With the mark of an earlier stay, the state that it brings would count as outdated.
+    pub fn forget_earlier_stay(&self) -> Result<(), StorageError> {
+        if !self.directory().join(MARK).exists() {
+            return Ok(());
+        }
+        self.forget_here().map_err(|error| self.failed("delete its earlier TPM state", error))
     }
 
     /// The VM has ended, and runs elsewhere or nowhere any more: nothing of it stays here.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use pvc_model::disk_move::DiskMoveReport;
 use pvc_model::nic::Nic;
+use pvc_model::vm::DiskBus;
 use pvc_model::volume::Volume;
 use pvc_model::{Name, Uid, Vm, drive, feature, pci, storage};
 use tokio::time::Instant;
@@ -33,8 +34,13 @@ pub(super) enum GuestDone {
     /// The guest was changed to this.
     Changed(Wanted, Outcome),
     DiskMoved(DiskMoveReport),
-    /// The guest's NICs were compared with these. The text says what is still wrong with them.
-    Nics(Vec<Nic>, String, Option<LivePci>),
+    /// The guest's NICs were compared with `nics`. `problem` says what is still wrong with them.
+    Nics {
+        nics: Vec<Nic>,
+        problem: String,
+        addresses: Option<LivePci>,
+        lacks_disk: bool,
+    },
 }
 
 pub(super) enum Launch {
@@ -128,11 +134,17 @@ impl Agent {
         let reads_pci = is_first || pci::is_incomplete(&vm.spec) || vm.spec.pci_addresses.is_empty();
         let reads_pci = reads_pci || drive::is_incomplete(&vm.spec);
         let reads_pci = reads_pci && self.view.level >= feature::VM_IDENTITY;
+        // A guest can eject only PCI devices.
+        let ejectable =
+            vm.spec.disks.iter().filter(|disk| !is_first && !disk.cdrom && disk.bus == DiskBus::Virtio);
+        let volumes = ejectable.filter_map(|disk| self.view.volume(&disk.volume));
+        let volumes = volumes.map(|volume| volume.meta.uid).collect();
         self.works.spawn(async move {
+            let lacks_disk = changes::lacks_any(&*hypervisor, uid, &volumes).await;
             let problem = nics::put_right(hypervisor.clone(), uid, &wanted).await;
             let document = if reads_pci { hypervisor.xml(uid).await.ok() } else { None };
             let addresses = document.and_then(|document| xml::pci_addresses(&document).ok());
-            Done::Guest(uid, GuestDone::Nics(nics, problem, addresses))
+            Done::Guest(uid, GuestDone::Nics { nics, problem, addresses, lacks_disk })
         });
     }
 
@@ -253,11 +265,13 @@ impl Agent {
             vm.current_observation().is_some_and(|seen| seen.spec_generation != vm.spec_generation);
         let ceph = self.prepare_ceph(vm);
         let room = self.check_room(vm, true);
+        let firmware = self.firmware(vm);
         self.works.spawn(async move {
             if seed_disk.is_none() && is_outdated {
                 seeds::write_blank(&deps.settings.seeds_dir, uid);
             }
             let mut outcome = seeds::write(seed_disk.as_deref(), seed);
+            outcome = outcome.and(firmware.forget_earlier_stay().map_err(|error| error.to_string()));
             outcome = outcome.and(ceph.await).and(room.await);
             for (name, volume) in volumes {
                 let found = match volume {
@@ -326,8 +340,9 @@ impl Agent {
                 }
                 memory.changes.changed(wanted, outcome, now);
             }
-            GuestDone::Nics(wanted, problem, addresses) => {
-                memory.nics.looked(wanted, problem, now);
+            GuestDone::Nics { nics, problem, addresses, lacks_disk } => {
+                memory.nics.looked(nics, problem, now);
+                memory.changes.lacks_disk = lacks_disk;
                 memory.facts.pci = addresses;
             }
             GuestDone::DiskMoved(report) => {

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use pvc_model::command::VolumeReport;
 use pvc_model::volume::{Volume, VolumeSnapshot};
-use pvc_model::{Name, Uid};
+use pvc_model::{Name, Uid, Vm};
 use tokio::time::{Instant, sleep};
 
 use super::attach;
+use super::firmware::Firmware;
 use super::room::{self, RoomWatch, Shortage};
 use super::view::NodeView;
 use super::volumes::{self, Pools};
@@ -25,9 +26,10 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 const ROOM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The disks of one guest that get the same snapshot, perhaps with its memory.
-#[derive(Clone, Debug)]
 pub(super) struct LiveSnapshot {
     pub guest: Uid,
+    /// None: this node does not know the guest's VM.
+    firmware: Option<Firmware>,
     name: Name,
     pub volumes: Vec<Volume>,
 }
@@ -54,7 +56,12 @@ struct CopiedDisk<'v> {
 
 impl LiveSnapshot {
     /// The request that this volume belongs to. None: it needs no snapshot of a running guest now.
-    pub fn of(volume: &Volume, view: &NodeView, me: &Name) -> Option<Self> {
+    pub fn of(
+        volume: &Volume,
+        view: &NodeView,
+        me: &Name,
+        firmware_of: impl FnOnce(&Vm) -> Firmware,
+    ) -> Option<Self> {
         let (guest, name) = request(volume)?;
         // Another task may take a snapshot of the same name. A failure of this one must not delete it.
         let same = |other: &&Volume| {
@@ -63,7 +70,8 @@ impl LiveSnapshot {
                 && other.status.task == volume.status.task
         };
         let volumes = view.volumes().filter(same).cloned().collect();
-        Some(LiveSnapshot { guest, name: name.clone(), volumes })
+        let firmware = view.vms.get(&guest).map(|vm| firmware_of(vm));
+        Some(LiveSnapshot { guest, firmware, name: name.clone(), volumes })
     }
 
     /// Does the work, and returns the new status of each volume. None: it was cancelled.
@@ -250,7 +258,10 @@ impl LiveSnapshot {
                 plan.memory = Some(pool.memory_file(uid, name)?);
             }
             if let Some(vm) = self.of_volume(volume).and_then(|snapshot| snapshot.state_of) {
-                pool.save_state(vm, uid, name).await?;
+                match &self.firmware {
+                    Some(firmware) => firmware.save_with(pool, uid, name).await?,
+                    None => pool.save_state(vm, uid, name).await?,
+                }
             }
         }
         Ok(plan)

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pvc_model::{Name, Uid, Vm};
+use pvc_model::{Name, Uid, Vm, Volume};
 
 use super::convergence::{Advice, Convergence};
 use super::guest_work::GuestDone;
 use super::heartbeat::HeartbeatPayload;
 use super::link::WorkProgress;
 use super::memory::{Sending, VmMemory};
-use super::{Agent, Done, attach};
+use super::{Agent, Done, attach, changes};
 use crate::hypervisor::{CephTarget, Hypervisor, MigrateError, MigrationOrder, MigrationReport};
 
 const LOOK_EVERY: Duration = Duration::from_millis(400);
@@ -81,6 +81,12 @@ impl Agent {
             |(volume, copy)| Some((self.view.volume(volume)?.clone(), self.view.volume(copy)?.meta.uid));
         let copies: Option<Vec<_>> =
             vm.migration.iter().flat_map(|migration| &migration.copies).map(known).collect();
+        let is_grown = |volume: &&Volume| {
+            self.memories.get(&uid).is_some_and(|memory| memory.changes.is_outgrown_by(volume))
+        };
+        let grown = Vec::from_iter(
+            vm.volume_names().filter_map(|name| self.view.volume(name)).filter(is_grown).cloned(),
+        );
         let pools = self.deps.pools.now();
         order.ceph = self.view.ceph.clone().map(|ceph| CephTarget {
             secret: ceph.fsid,
@@ -88,6 +94,7 @@ impl Agent {
             monitors: ceph.monitors,
         });
         self.works.spawn(async move {
+            changes::announce_growth(&*hypervisor, &pools, uid, &grown).await;
             match attach::copies(&pools, copies).await {
                 Ok(disks) => order.disks = disks,
                 Err(detail) => {

@@ -113,7 +113,7 @@ impl Agent {
             if self.volumes_busy.contains_key(&uid) {
                 continue;
             }
-            let live = LiveSnapshot::of(&volume, &view, &self.deps.me);
+            let live = LiveSnapshot::of(&volume, &view, &self.deps.me, |vm| self.firmware(vm));
             let guest = live.as_ref().map(|live| live.guest);
             // The beginning and the end of a snapshot resume the guest, and abort QEMU's copy, also those of another snapshot.
             if guest.is_some() && self.volumes_busy.values().any(|work| work.guest == guest) {

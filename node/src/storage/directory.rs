@@ -533,9 +533,15 @@ impl StorageDriver for DirectoryStorage {
         .await
     }
 
-    async fn save_state(&self, vm: Uid, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {
-        let snapshot = snapshot.clone();
-        self.run(vec![volume], move |pool| pool.copy_state_to(vm, volume, &snapshot)).await
+    async fn keep_snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+        content: Vec<u8>,
+    ) -> Result<(), StorageError> {
+        let name = part.snapshot_name(volume, snapshot);
+        self.run(vec![volume], move |pool| pool.replace(&pool.directory.join(name), &content)).await
     }
 
     async fn restore_state(

@@ -218,13 +218,15 @@ impl StorageDriver for FakeStorage {
         .await
     }
 
-    async fn save_state(&self, vm: Uid, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {
+    async fn keep_snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+        content: Vec<u8>,
+    ) -> Result<(), StorageError> {
         self.run(None, |pool| {
-            for part in StatePart::ALL {
-                if let Some(state) = pool.states.get(&part.file_name(vm)).cloned() {
-                    pool.states.insert(part.snapshot_name(volume, snapshot), state);
-                }
-            }
+            pool.states.insert(part.snapshot_name(volume, snapshot), content);
             Ok(())
         })
         .await

@@ -541,8 +541,23 @@ pub trait StorageDriver: Send + Sync + 'static {
     /// Atomically replaces a part of the VM's firmware state.
     async fn keep_state(&self, vm: Uid, part: StatePart, content: Vec<u8>) -> Result<(), StorageError>;
 
-    /// Saves the VM's firmware state with this snapshot of its first disk.
-    async fn save_state(&self, vm: Uid, volume: Uid, snapshot: &Name) -> Result<(), StorageError>;
+    async fn keep_snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+        content: Vec<u8>,
+    ) -> Result<(), StorageError>;
+
+    /// Saves the VM's firmware state, as the pool has it, with this snapshot of its first disk.
+    async fn save_state(&self, vm: Uid, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {
+        for part in StatePart::ALL {
+            if let Some(state) = self.state(vm, part).await? {
+                self.keep_snapshot_state(volume, snapshot, part, state).await?;
+            }
+        }
+        Ok(())
+    }
 
     /// Gives the VM its firmware state of a snapshot again, and its memory for its next start. `id`: the request by which its
     /// disks go back.

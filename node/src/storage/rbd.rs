@@ -266,13 +266,14 @@ impl StorageDriver for RbdStorage {
         self.write(&part.file_name(vm), content).await
     }
 
-    async fn save_state(&self, vm: Uid, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {
-        for part in StatePart::ALL {
-            if let Some(state) = self.state(vm, part).await? {
-                self.write(&part.snapshot_name(volume, snapshot), state).await?;
-            }
-        }
-        Ok(())
+    async fn keep_snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+        content: Vec<u8>,
+    ) -> Result<(), StorageError> {
+        self.write(&part.snapshot_name(volume, snapshot), content).await
     }
 
     async fn restore_state(&self, vm: Uid, volume: Uid, snapshot: &Name, _: Uid) -> Result<(), StorageError> {

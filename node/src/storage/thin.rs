@@ -390,8 +390,14 @@ impl StorageDriver for ThinStorage {
         self.files.keep_state(vm, part, content).await
     }
 
-    async fn save_state(&self, vm: Uid, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {
-        self.files.save_state(vm, volume, snapshot).await
+    async fn keep_snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+        content: Vec<u8>,
+    ) -> Result<(), StorageError> {
+        self.files.keep_snapshot_state(volume, snapshot, part, content).await
     }
 
     async fn restore_state(

@@ -129,8 +129,14 @@ impl StorageDriver for HostPool {
         self.reached()?.delete_state(vm).await
     }
 
-    async fn save_state(&self, vm: Uid, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {
-        self.reached()?.save_state(vm, volume, snapshot).await
+    async fn keep_snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+        content: Vec<u8>,
+    ) -> Result<(), StorageError> {
+        self.reached()?.keep_snapshot_state(volume, snapshot, part, content).await
     }
 
     async fn restore_state(

@@ -34,12 +34,12 @@ pub(in crate::command) fn begin_copy(
     )?;
     let (mut volume, mut copy) = (volume.clone(), Volume::clone(&draft.world.volumes[name]));
     // The firmware state moves with the first disk. Snapshots need it there, and other nodes can't fetch it from a local pool.
-    let user = draft.world.volume_user(&volume.meta.name).and_then(|user| draft.world.vms.get(user));
+    let users = draft.world.users_of_volume(&volume.meta.name).filter_map(|user| draft.world.vms.get(user));
     let has_state = |vm: &&Arc<Vm>| {
         vm.spec.firmware_disk().is_some_and(|disk| disk.volume == volume.meta.name)
             && (volume.spec.node.is_some() || crate::storage::remembers(vm))
     };
-    copy.status.firmware_of.extend(user.filter(has_state).map(|vm| vm.uid()));
+    copy.status.firmware_of.extend(users.filter(has_state).map(|vm| vm.uid()));
     if spec.clone_of.is_some() {
         let mut inherited = volume.status.firmware_of.clone();
         inherited.retain(|vm| !needs_state_beside(&draft.world, *vm, &copy));

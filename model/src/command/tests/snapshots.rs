@@ -186,6 +186,19 @@ fn memory_is_saved_only_of_a_running_vm_and_in_a_directory() {
 }
 
 #[test]
+fn memory_is_not_saved_beside_an_image() {
+    let mut c = cluster();
+    c.running_as_made("a", "hv1");
+    let mut first = Volume::clone(&c.world.volumes[&name("a-root")]);
+    first.spec.image = true;
+    c.put(Object::Volume(first));
+    let with_memory =
+        CreateVmSnapshot { vm: name("a"), snapshot: name("s"), memory: true, description: String::new() };
+    assert_eq!(c.rule(with_memory), "memory-needs-directory");
+    c.ok(take("s"));
+}
+
+#[test]
 fn memory_needs_all_disks_in_directories() {
     let mut c = cluster();
     c.running_as_made("a", "hv1");

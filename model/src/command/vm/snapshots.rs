@@ -58,6 +58,11 @@ pub(in crate::command) fn take(
         return Err(Rejection::precondition("snapshot-own-disks", vm.subject(), detail)
             .help("take snapshots of single volumes: pvc storage volume snapshot add"));
     }
+    if memory && vm.spec.firmware_disk().is_some_and(|first| first.volume != volumes[0].meta.name) {
+        let detail = "memory is saved with a VM's first disk, and its first disk is an image";
+        return Err(Rejection::precondition("memory-needs-directory", vm.subject(), detail)
+            .help("take the snapshot without --memory"));
+    }
     let request = Request { memory, description, ..Request::new(Act::Take, snapshot, Some(vm)) };
     let (mut draft, task) = begin(world, subject, &request, context)?;
     request_all(&mut draft, &task, &volumes, &request)?;

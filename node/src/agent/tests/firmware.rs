@@ -81,6 +81,37 @@ async fn a_vm_that_is_started_elsewhere_leaves_no_tpm_behind() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_snapshot_has_the_tpm_that_is_not_in_the_pool_yet() {
+    let lab = lab(&["hv1"]).await;
+    writes(&lab, 0, "sealed");
+    lab.ok(CreateVmSnapshot {
+        vm: name("a"),
+        snapshot: name("s"),
+        memory: false,
+        description: String::new(),
+    });
+    lab.pass(3.0).await;
+    lab.assert_task(TaskState::Succeeded);
+    let root = lab.leader.world().volumes[&name("a-root")].clone();
+    let saved =
+        lab.pool.snapshot_state(root.meta.uid, root.status.snapshots[0].stored_name(), StatePart::Tpm2).await;
+    assert_eq!(saved.expect("read").as_deref(), Some(&b"sealed"[..]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vm_that_migrates_back_finds_nothing_of_its_earlier_stay() {
+    let lab = lab(&["hv1", "hv2"]).await;
+    writes(&lab, 0, "earlier");
+    lab.pass(10.0).await;
+    for node in ["hv2", "hv1"] {
+        lab.ok(MoveVm { name: name("a"), node: Some(name(node)), method: None });
+        lab.pass(20.0).await;
+        lab.assert_task(TaskState::Succeeded);
+    }
+    assert_eq!(on_host(&lab, 0, lab.vm("a").uid()), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_vm_is_not_off_before_its_tpm_is_saved() {
     let lab = lab(&["hv1"]).await;
     let uid = lab.vm("a").uid();

@@ -39,6 +39,20 @@ fn change(lab: &Lab, edit: impl FnOnce(&mut VmSpec)) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disk_that_its_guest_has_ejected_comes_back() {
+    let lab = lab().await;
+    let hypervisor = lab.hosts.hypervisor(&name("hv1"));
+    let uid = lab.vm("a").uid();
+    let data =
+        hypervisor.disks(uid).await.expect("listed").pop().and_then(|disk| disk.source).expect("a disk");
+    hypervisor.detach_disk(uid, &data).await.expect("ejected");
+    lab.pass(3.0).await;
+    assert_eq!(hypervisor.disks(uid).await.expect("listed").len(), 1);
+    lab.pass(70.0).await;
+    assert_eq!(hypervisor.disks(uid).await.expect("listed").len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn nobody_gets_a_disk_that_a_guest_does_not_release() {
     let mut lab = lab().await;
     lab.hosts.faults(&name("hv1"), |faults| faults.clinging_guests = true);

@@ -43,15 +43,6 @@ impl DirectoryStorage {
         self.directory.join(format!("{volume}@{snapshot}.memory"))
     }
 
-    pub(super) fn copy_state_to(&self, vm: Uid, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {
-        for part in StatePart::ALL {
-            if let Some(state) = self.read_state(&part.file_name(vm))? {
-                self.replace(&self.directory.join(part.snapshot_name(volume, snapshot)), &state)?;
-            }
-        }
-        Ok(())
-    }
-
     pub(super) fn copy_state_from(
         &self,
         vm: Uid,
