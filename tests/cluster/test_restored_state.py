@@ -108,3 +108,25 @@ def test_a_migration_ends_the_mirror_of_a_forgotten_task(start_cluster):
     pvc("vm stop web")
     volume("export root migrated")
     assert Path("migrated").read_bytes() == Path("root").read_bytes()
+
+
+def test_a_copy_ahead_is_ready_if_it_had_its_final_run_and_fails_if_not(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    for name in ("done", "open"):
+        make_disk(name, 8 * MIB, 2, MIB)
+        Path(f"{name}.conf").write_text(f"name: {name}\nmemory: 32\nscsihw: virtio-scsi-single\nscsi0: lvm:{name}\n")
+        pvc(f"vm import {name}.conf --ahead")
+        wait_for("it waits for blocks", lambda name=name: volume(f"info {name}-root")["status"].get("reason"))
+    pvc("cluster backup cluster.pvc")
+    pvc("vm import done.conf")
+
+    lose_the_state(hosts)
+    pvc("cluster restore cluster.pvc")
+    for name, phase in [("done", "VOLUME_PHASE_READY"), ("open", "VOLUME_PHASE_FAILED")]:
+        wait_for(f"{name}: {phase}", lambda name=name, phase=phase: volume(f"info {name}-root")["status"]["phase"] == phase)
+    hosts.holds("done-root", "done")
+    pvc("vm start done")
+    assert "before the final run" in volume("info open-root")["status"]["reason"]
+    pvc("vm remove open")
+    pvc("vm import open.conf")
+    hosts.holds("open-root", "open")

@@ -170,6 +170,11 @@ pub async fn work(
                     Ok(()),
                 ));
             }
+            Ok(Stage::AwaitsUpload) if volume.is_by_blocks() && volume.status.task.is_none() => {
+                let detail =
+                    "its import has ended before the final run; remove its VM, and import that again";
+                Err(StorageError::BadFile { detail: detail.to_owned() })
+            }
             Ok(Stage::AwaitsUpload) => {
                 let mut report = waiting(&volume, if uploads.has_piece(uid) { "" } else { AWAITS_UPLOAD });
                 // A file that an earlier worker has verified went with that worker.

@@ -84,9 +84,13 @@ pub fn awaits_upload(volume: &Volume, me: &Name) -> bool {
     volume.awaits_upload() && volume.status.worker.as_ref() == Some(me)
 }
 
-/// Whether the volume has reported that it waits for blocks, and none are there. That may last for weeks.
+/// Whether the volume has reported that it waits for blocks, and none are there. That may last for weeks. After a restore or a
+/// recovery it has no task, and that report may be outdated.
 pub fn is_dormant(volume: &Volume, uploads: &Uploads) -> bool {
-    volume.awaits_blocks() && volume.status.reason == AWAITS_UPLOAD && !uploads.has_piece(volume.meta.uid)
+    volume.awaits_blocks()
+        && volume.status.task.is_some()
+        && volume.status.reason == AWAITS_UPLOAD
+        && !uploads.has_piece(volume.meta.uid)
 }
 
 fn bad(detail: impl Into<String>) -> StorageError {

@@ -73,7 +73,9 @@ pub(super) fn plan(
 fn leave_to_final_run(import: &mut ImportPlan) {
     let files = &import.files;
     let has_file = |volume| files.iter().flat_map(|(_, content)| content).any(|(name, _)| *name == volume);
+    if import.spec.disks.iter().any(|disk| !has_file(disk.volume.clone())) {
+        import.spec.boot_order.clear();
+    }
     import.spec.disks.retain(|disk| has_file(disk.volume.clone()));
-    import.spec.boot_order.clear();
     import.images.clear();
 }
