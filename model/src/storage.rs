@@ -37,6 +37,9 @@ pub struct StorageHealth {
 }
 
 pub const READ_ONLY: &str = "its file system is read-only";
+pub const UNMARKED: &str = "it is not mounted there: its marker file is missing, and other nodes see it";
+/// The kind of fault that lists the pools which a node can't use.
+pub const POOL_FAULT: &str = "pool";
 
 /// The state of a pool on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,7 +57,7 @@ pub(crate) struct PoolSummary {
     /// The identity that most nodes report for each pool. A node that reports another one uses another
     /// directory.
     identities: BTreeMap<Name, String>,
-    /// Nodes that lack a pool which another node has.
+    /// Nodes that lack a pool which another node has, or its marker.
     incomplete: BTreeSet<Name>,
 }
 
@@ -77,8 +80,9 @@ impl PoolSummary {
             seen.iter().filter_map(|(pool, counts)| Some((Name::clone(pool), most(counts)?))).collect();
         let has_all = |node: &Node| {
             let reported = &node.status.facts.storage.pools;
-            let usable =
-                reported.iter().filter(|(pool, state)| fault(identities.get(*pool), state).is_none());
+            let usable = reported.iter().filter(|(pool, state)| {
+                fault(identities.get(*pool), state).is_none() && !lacks_marker(identities.get(*pool), state)
+            });
             (reported.is_empty() || usable.count() == seen.len())
                 && node.status.facts.storage.read_only.is_empty()
                 && world.pools.values().all(|pool| pool.spec.is_on(&node.meta.name))
@@ -124,8 +128,19 @@ impl<'w> Pools<'w> {
         match told.get(pool) {
             None if told.is_empty() => None,
             None => Some("it is not configured there".to_owned()),
-            Some(state) => fault(self.summary.identities.get(pool), state),
+            Some(state) => fault(self.summary.identities.get(pool), state).or_else(|| {
+                let fault = self.world.faults.get(&crate::fault::named(POOL_FAULT, &node.meta.name))?;
+                let is_proven =
+                    self.misses_marker(node, pool) && fault.affected.contains_key(&format!("pool/{pool}"));
+                is_proven.then(|| UNMARKED.to_owned())
+            }),
         }
+    }
+
+    /// Whether other nodes see the pool's marker, and this one does not. It may only be late, so that is a lack only with its fault.
+    pub fn misses_marker(&self, node: &Node, pool: &Name) -> bool {
+        let state = node.status.facts.storage.pools.get(pool);
+        state.is_some_and(|state| lacks_marker(self.summary.identities.get(pool), state))
     }
 
     /// Like [`Pools::lack`], for work that writes to the pool.
@@ -172,6 +187,10 @@ impl<'w> Pools<'w> {
         known.dedup();
         (!known.is_empty()).then_some(known)
     }
+}
+
+fn lacks_marker(identity: Option<&String>, state: &PoolState) -> bool {
+    identity.is_some() && state.identity.is_empty() && state.problem.is_empty()
 }
 
 fn fault(identity: Option<&String>, state: &PoolState) -> Option<String> {
@@ -249,6 +268,26 @@ mod tests {
         facts.storage.pools =
             pools.iter().map(|(pool, identity, problem)| (name(pool), state(identity, problem))).collect();
         c.tells_facts(node, facts);
+    }
+
+    #[test]
+    fn a_missing_marker_is_a_lack_while_its_fault_stands() {
+        let mut c = Cluster::of(&["hv1", "hv2"]);
+        let lack = |c: &Cluster| Pools::of(&c.world).lack(&c.world.nodes[&name("hv2")], &name("shared"));
+        told(&mut c, "hv1", &[("shared", "a", "")]);
+        told(&mut c, "hv2", &[("shared", "", "")]);
+        assert_eq!(lack(&c), None);
+        c.ok(crate::Command::RaiseFault {
+            name: name("pool.hv2"),
+            subject: "node/hv2".into(),
+            message: UNMARKED.into(),
+            help: "mount it".into(),
+            affected: ["pool/shared".to_owned()].into(),
+        });
+        assert_eq!(lack(&c).as_deref(), Some(UNMARKED));
+        assert!(Pools::of(&c.world).is_uneven());
+        told(&mut c, "hv2", &[("shared", "a", "")]);
+        assert_eq!(lack(&c), None);
     }
 
     #[test]

@@ -12,6 +12,7 @@ use super::{drain, ready};
 use crate::name::Name;
 use crate::node::Node;
 use crate::rejection::Rejection;
+use crate::storage::{Pools, UNMARKED};
 use crate::task::TaskKind;
 use crate::upgrade::{Obstacle, Sight, others_away};
 use crate::vm::Vm;
@@ -131,4 +132,18 @@ pub(super) fn give_back(draft: &mut Draft<'_>, name: &Name) -> Result<(), Reject
     ready::refuse_absent(&draft.world, name, draft.context.now)?;
     draft.include(&changes);
     Ok(())
+}
+
+/// Why VMs that have left the node can't return: its host has come back without their pool. The next host would lose it too.
+pub(super) fn lost_pool(world: &World, node: &Node) -> Option<String> {
+    let pools = Pools::of(world);
+    let away = world.vms_away_from(&node.meta.name).filter(|vm| !vm.placed_on(&node.meta.name));
+    let mut needed = away.flat_map(|vm| &vm.spec.disks).map(|disk| world.pool_of(disk));
+    needed.find_map(|pool| {
+        node.status.facts.storage.pools.get(&pool)?;
+        let why = pools
+            .lack(node, &pool)
+            .or_else(|| pools.misses_marker(node, &pool).then(|| UNMARKED.to_owned()))?;
+        Some(format!("it can't use pool {pool}: {why}"))
+    })
 }

@@ -172,6 +172,9 @@ fn choose(draft: &Draft<'_>, upgrade: &mut Upgrade, sight: &Sight) -> Result<Tak
         let help = if upgrade.back { "downgrade it by hand" } else { "upgrade it by hand" };
         return Err(Obstacle::new(host.problem.clone(), help).of(name));
     }
+    if upgrade.options.all_packages && !upgrade.back && !host.stale.is_empty() {
+        return Err(Obstacle::new(host.stale.clone(), "repair `apt-get update` on it").of(name));
+    }
     let mut own = upgrade.nodes.get(name).cloned().unwrap_or_default();
     if own.from.is_empty() {
         own.from.clone_from(&host.installed);

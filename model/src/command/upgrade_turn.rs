@@ -338,7 +338,7 @@ impl<'t, 'd> Turn<'t, 'd> {
 
     /// A hypervisor has a network, and probes it, only while one of its VMs is in it.
     fn watch_returned(&self) -> Result<Move, Obstacle> {
-        if let Some(problem) = self.new_network_problem() {
+        if let Some(problem) = self.new_network_problem().or_else(|| self.lost_pool()) {
             return Err(Obstacle::new(
                 format!("after its upgrade, {problem}"),
                 format!("pvc why node {}", self.name),
@@ -354,6 +354,10 @@ impl<'t, 'd> Turn<'t, 'd> {
             return stay("");
         }
         self.to(UpgradeStep::Done, "is upgraded")
+    }
+
+    fn lost_pool(&self) -> Option<String> {
+        rolling::lost_pool(&self.draft.world, &self.node).filter(|_| self.own.rebooted)
     }
 
     fn new_network_problem(&self) -> Option<String> {
@@ -381,7 +385,7 @@ impl<'t, 'd> Turn<'t, 'd> {
         if !own.ailing && !node.status.facts.problem.is_empty() {
             return Some(format!("it can't run VMs: {}", node.status.facts.problem));
         }
-        if let Some(problem) = self.new_network_problem() {
+        if let Some(problem) = self.new_network_problem().or_else(|| self.lost_pool()) {
             return Some(problem);
         }
         if self.sight.voters.get(self.name) == Some(&false) {

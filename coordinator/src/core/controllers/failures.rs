@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use pvc_model::change::Collection;
 use pvc_model::fence::LATE_HOSTS_GET;
+use pvc_model::leaving::KEEP_FOR;
 use pvc_model::phase::{VmPhase, vm_phase};
 use pvc_model::volume::VolumePhase;
 use pvc_model::written::{counted, listed};
@@ -93,11 +94,12 @@ impl Failures {
         let mut late: Vec<&Vm> = delayed
             .filter(|vm| has_lasted(Condition::Unstarted(vm.uid()), START_TIMEOUT) || is_listed(vm))
             .collect();
-        for (name, node) in world.nodes.iter().filter(|(_, node)| is_not_back(world, node)) {
-            let is_late = has_lasted(Condition::NotBack(node.meta.uid), LATE_HOSTS_GET);
-            let released =
-                world.vms_placed_on(name).map(AsRef::as_ref).filter(|vm: &&Vm| plan::is_released(vm));
-            late.extend(released.filter(|vm| is_late || is_listed(vm)));
+        for (name, node) in &world.nodes {
+            let Some(timeout) = time_to_return(world, node) else { continue };
+            let placed = world.vms_placed_on(name).map(AsRef::as_ref);
+            let released = Vec::from_iter(placed.filter(|vm: &&Vm| plan::is_released(vm)));
+            let is_late = !released.is_empty() && has_lasted(Condition::NotBack(node.meta.uid), timeout);
+            late.extend(released.into_iter().filter(|vm| is_late || is_listed(vm)));
         }
         late.extend(world.lost_vms().map(|vm| &**vm));
         let message = format!(
@@ -117,11 +119,11 @@ pub fn has_stayed_on(node: &Node) -> bool {
     is_ordered && node.is_reachable() && node.status.facts.problem.is_empty()
 }
 
-/// Whether a shutdown of the cluster is over, and the node should be back in service.
-fn is_not_back(world: &World, node: &Node) -> bool {
-    node.status.leaving.as_ref().is_some_and(|leaving| leaving.with_cluster)
-        && !node.spec.maintenance
-        && world.cluster_shutdown().is_none()
+/// How long VMs wait for a host that was shut down, before that is a fault. None: it is not expected back.
+fn time_to_return(world: &World, node: &Node) -> Option<Duration> {
+    let leaving = node.status.leaving.as_ref()?;
+    let is_expected = !node.spec.maintenance && world.cluster_shutdown().is_none();
+    is_expected.then_some(if leaving.with_cluster { LATE_HOSTS_GET } else { KEEP_FOR })
 }
 
 /// False: a disk of it is still being made, or another fault has the cause.

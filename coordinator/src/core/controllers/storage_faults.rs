@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use pvc_model::change::Collection;
 use pvc_model::hang::{self, NoRemedy, Remedy};
-use pvc_model::storage::{FILLING_PERCENT, Pools};
+use pvc_model::storage::{FILLING_PERCENT, POOL_FAULT as POOL, Pools, UNMARKED};
 use pvc_model::written::{listed, show_seconds};
 use pvc_model::{Command, Name, Vm, World};
 use tokio::time::Instant;
@@ -16,12 +16,10 @@ use tokio::time::Instant;
 use super::super::coordinator::Coordinator;
 use super::{ACTOR, Controller, Finding, Outcome, fault_commands, fault_name, outcome_of};
 
-const POOL: &str = "pool";
 const FILLING: &str = "pool-filling";
 const LOCKS: &str = "pool-locks";
 const RAID: &str = "raid-degraded";
 const VM: &str = "vm-stalled";
-const UNMARKED: &str = "it is not mounted there: its marker file is missing, and other nodes see it";
 
 /// A node that does not see a pool's marker may only be late, because an NFS client caches for a minute that
 /// a file was missing.
@@ -56,9 +54,10 @@ impl StorageFaults {
 fn lacking_markers(world: &World) -> Vec<(Name, Name)> {
     let pools = Pools::of(world);
     let mut lacking = Vec::new();
-    for (name, node) in &world.nodes {
-        for (pool, state) in &node.status.facts.storage.pools {
-            if state.identity.is_empty() && state.problem.is_empty() && pools.is_marked(pool) {
+    // The last report of a host that is off may be from before the marker.
+    for (name, node) in world.nodes.iter().filter(|(_, node)| node.is_reachable()) {
+        for pool in node.status.facts.storage.pools.keys() {
+            if pools.misses_marker(node, pool) {
                 lacking.push((name.clone(), pool.clone()));
             }
         }

@@ -53,6 +53,21 @@ async fn hosts_that_stay_on_or_off_after_a_shutdown_of_the_cluster_are_reported(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_vm_whose_host_does_not_return_from_a_reboot_is_reported() {
+    let house = with_vm_on_hv4(VmSpec { node_limit: [name("hv4")].into(), ..VmSpec::new(1, 128) }).await;
+    submit(&house, Command::LeaveNode { node: name("hv4"), session: 1, within_seconds: 900 }).await;
+    sleep(Duration::from_secs(2)).await;
+    hv4_sees(&house, ObservedPhase::Stopped).await;
+    sleep(Duration::from_secs(2)).await;
+    house.silence(&["hv4"]);
+    sleep(Duration::from_secs(840)).await;
+    assert_eq!(fault(&house, "vms-not-started").await, "");
+    sleep(Duration::from_secs(70)).await;
+    assert_eq!(fault(&house, "node-unreachable.hv4").await, "");
+    assert!(fault(&house, "vms-not-started").await.contains("web1"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_vm_that_is_not_recovered_asks_for_a_start() {
     let house = with_vm_on_hv4(VmSpec { recover: false, ..VmSpec::new(1, 128) }).await;
     house.silence(&["hv4"]);

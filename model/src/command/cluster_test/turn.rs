@@ -238,6 +238,9 @@ impl Taking<'_, '_> {
         if !self.turn.emptied || !node.spec.maintenance {
             return Move::End;
         }
+        if let Some(why) = rolling::lost_pool(&self.draft.world, node) {
+            return self.wait(&why);
+        }
         match rolling::give_back(self.draft, name) {
             Ok(()) => Move::To(Phase::Returning),
             Err(rejection) => self.wait(&rejection.detail),

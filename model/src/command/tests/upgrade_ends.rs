@@ -187,3 +187,40 @@ fn an_upgrade_stops_at_a_host_whose_network_it_has_broken() {
     site.run();
     assert!(site.task().message.contains("tunnel is broken"), "{}", site.task().message);
 }
+
+#[test]
+fn a_host_that_reboots_without_the_pool_of_its_vms_stops_the_upgrade() {
+    use crate::storage::PoolState;
+    use crate::vm::{Disk, Vm};
+    let mut site = Site::new();
+    site.c.running("a", "hv1");
+    site.begin(UpgradeOptions { reboot: true, all_packages: false }).expect("begins");
+    while step_of_hv4(&site) != UpgradeStep::Settling
+        || !site.hosts[&name("hv4")].up
+        || site.hosts[&name("hv4")].boot == 1
+    {
+        site.tick();
+    }
+    let mut away = Vm { migrated_from: Some(name("hv4")), ..site.c.vm("a") };
+    away.spec.disks.push(Disk::new(name("root"), name("shared")));
+    site.c.put(crate::Object::Vm(away));
+    let mut node = crate::Node::clone(&site.c.world.nodes[&name("hv4")]);
+    let unmounted = PoolState { identity: String::new(), problem: "it is not mounted".to_owned() };
+    node.status.facts.storage.pools.insert(name("shared"), unmounted);
+    site.c.put(crate::Object::Node(node));
+    site.run();
+    let message = site.task().message;
+    assert!(message.contains("it can't use pool shared: it is not mounted"), "{message}");
+    assert_eq!(site.hosts[&name("hv5")].begun, [0; 0]);
+}
+
+#[test]
+fn old_package_lists_stop_only_an_upgrade_of_all_packages() {
+    for (all_packages, state) in [(false, TaskState::Succeeded), (true, TaskState::Failed)] {
+        let mut site = Site::new();
+        site.hosts.get_mut(&name("hv5")).expect("a host").stale = "its package lists may be old".to_owned();
+        site.begin(UpgradeOptions { reboot: false, all_packages }).expect("begins");
+        site.run();
+        assert_eq!(site.task().state, state, "{}", site.task().message);
+    }
+}
