@@ -7,8 +7,8 @@ from itertools import combinations
 import pytest
 
 from rig.cluster import volume, volumes
-from rig.disks import MIB
-from rig.process import pvc, wait_for
+from rig.disks import MIB, make_disk
+from rig.process import pvc, refused, wait_for
 from rig.tofu import HEADER, ONE_VM, TOFU, Tofu, make_image, spec
 
 pytestmark = [pytest.mark.root, pytest.mark.needs(TOFU)]
@@ -336,11 +336,21 @@ def test_a_volume_keeps_its_serial_number_under_the_key_of_another_one(start_clu
         assert {disk["volume"]: disk["serial"] for disk in spec("a")["disks"]} == {name: name for name in ["a-root", *names]}
 
 
+def add_small_pool_and_large_image(hosts):
+    hosts.local("exec hv1 mkdir /var/lib/pvc/small")
+    hosts.local("exec hv1 mount -t tmpfs -o size=4M small /var/lib/pvc/small")
+    pvc("storage pool add small --local-directory /var/lib/pvc/small")
+    make_disk("large", 16 * MIB, 16, MIB)
+    pvc("image add large large --pool shared")
+
+
 @pytest.mark.long
 def test_no_vm_is_destroyed_for_a_successor_that_the_cluster_refuses(start_cluster):
-    start_cluster("--hosts 1")
+    hosts = start_cluster("--hosts 1")
     make_image()
     pvc("image add os image.raw")
+    add_small_pool_and_large_image(hosts)
+    refused("storage volume clone large broken --pool small", "full")
     tofu = Tofu(HEADER + ONE_VM.replace("nics ", "running = false\n nics"))
     tofu.edit("delete_with_vm = true, bus", "bus")
     tofu.apply()
@@ -350,6 +360,8 @@ def test_no_vm_is_destroyed_for_a_successor_that_the_cluster_refuses(start_clust
         ('"32M"', '"4T"', "fits-a-node"),
         ('image = "os"', 'image = "os", pool = "typo"', "pool-must-exist"),
         ('image = "os"', 'image = "os", image_snapshot = "typo"', "must-exist"),
+        ('image = "os"', 'image = "os", cache = "writeback"', "cache-safe"),
+        ('image = "os"', 'image = "broken"', "not ready"),
     ]:
         tofu.edit(old, new)
         tofu.refuses("plan", reason)
@@ -366,12 +378,14 @@ def test_no_vm_is_destroyed_for_a_successor_that_the_cluster_refuses(start_clust
 @pytest.mark.long
 def test_no_vm_is_destroyed_for_a_successor_without_its_network_or_name(start_cluster):
     start_cluster("--hosts 1")
-    pvc("vm create other --vcpus 1 --memory 32M")
+    pvc("vm create other --vcpus 1 --memory 32M --nic bridge=vmbr0,mac=52:54:00:00:00:09")
     tofu = Tofu(HEADER + ONE_VM.replace("nics ", "running = false\n nics"))
     tofu.apply()
     for old, new, reason in [
         ("pvc_network.lan.description", '"typo"', "network typo does not exist"),
         ("pvc_network.lan.description", '"8"', "network 8 does not exist"),
+        ("one = { network", 'one = { mac = "52:54:00:00:00:09", network', "mac-unique"),
+        ("one = { network", 'one = { addresses = ["10.8.0.5"], network', "nic-address"),
         ('name   = "a"', 'name = "other"', "name-taken"),
     ]:
         tofu.edit(old, new)
@@ -533,3 +547,27 @@ def test_no_plan_deletes_a_volume_that_it_copies(start_cluster):
     tofu.edit(old, "")
     tofu.apply()
     assert [found["meta"]["name"] for found in volumes()] == ["archive", "b-data"]
+
+
+@pytest.mark.long
+def test_a_vm_is_destroyed_without_the_copy_in_its_drive(start_cluster):
+    start_cluster("--hosts 1")
+    make_image()
+    pvc("image add os image.raw")
+    tofu = Tofu(HEADER + ONE_VM.replace("nics ", "running = false\n nics"))
+    tofu.edit("disks = {", 'disks = { tools = { image = "os", cdrom = true },')
+    tofu.apply()
+    tofu.run("destroy -auto-approve")
+    assert sorted(volume["meta"]["name"] for volume in pvc("storage volume list")["volumes"]) == ["a-tools", "os"]
+
+
+@pytest.mark.long
+def test_a_volume_that_could_not_be_created_is_not_kept_for_the_successor(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    add_small_pool_and_large_image(hosts)
+    tofu = Tofu(HEADER + ONE_VM.replace("nics ", "running = false\n nics"))
+    tofu.edit('size = "2M", delete_with_vm = true, bus = "scsi"', 'image = "large", pool = "small"')
+    tofu.refuses("apply -auto-approve", "a-data")
+    tofu.edit('pool = "small"', 'pool = "shared"')
+    tofu.apply()
+    hosts.holds("a-data", "large")

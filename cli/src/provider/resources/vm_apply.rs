@@ -135,9 +135,12 @@ async fn await_volumes(api: &Api, vm: &Vm) -> Result<(), Failure> {
                 VolumePhase::Ready => break,
                 VolumePhase::Creating => sleep(POLL_INTERVAL).await,
                 VolumePhase::Failed | VolumePhase::Deleting | VolumePhase::Unspecified => {
-                    let detail = format!("it could not be created {}", status.reason);
-                    let failure =
-                        Failure::new(Exit::TaskFailed, format!("volume/{}", disk.volume), detail.trim_end());
+                    let detail = format!("it could not be created: {}", status.reason);
+                    let failure = Failure::new(
+                        Exit::TaskFailed,
+                        format!("volume/{}", disk.volume),
+                        detail.trim_end_matches([':', ' ']),
+                    );
                     return Err(failure.help(format!("pvc vm history {}", name(vm))));
                 }
             }

@@ -5,7 +5,7 @@
 
 use pvc_model::Name;
 use pvc_proto::call::Reflected as _;
-use pvc_proto::v1::{Disk, GetNetworkRequest, GetVolumeRequest, Nic, Vm, VmSpec};
+use pvc_proto::v1::{Disk, GetNetworkRequest, GetVolumeRequest, Nic, Vm, VmSpec, VolumePhase};
 use serde_json::{Map, Value};
 
 use super::{Change, volume};
@@ -156,7 +156,10 @@ pub(super) async fn own_volumes(api: &Api, vm: &Vm, state: &Value) -> Result<Own
     for Keyed { key, device } in keyed_disks(vm, state) {
         let volume = api.get(GetVolumeRequest { name: device.volume.clone(), consistency: 0 }).await?;
         if let Some(volume) = volume.filter(|volume| volume.goes_with_vm) {
-            let is_deleted = state["disks"][&key][DELETE_WITH_VM] == true;
+            // One that could not be created has no data, and would fail the VM's successor too.
+            let has_failed =
+                volume.status.as_ref().is_some_and(|status| status.phase() == VolumePhase::Failed);
+            let is_deleted = has_failed || state["disks"][&key][DELETE_WITH_VM] == true;
             if is_deleted && volume.spec.is_some_and(|spec| spec.protected) {
                 own.protected.push(device.volume.clone());
             }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::iter::once;
 
+use pvc_model::vm::Mac;
 use pvc_model::written::listed;
 use pvc_proto::v1::{CreateVmRequest, GetVolumeRequest, Nic, UpdateVmRequest, Vm, VmSpec};
 use serde_json::Value;
@@ -19,7 +20,15 @@ use crate::provider::value::{entries, is_wholly_known, text};
 
 const ACCESS_RULES: [&str; 3] = ["admin-only", "strict-roles", vm_replacement::ADMIN_ONLY_APART];
 /// Objections that no resource of the same plan can remove. `must-exist` is that of an image's snapshot.
-const LASTING_RULES: [&str; 4] = ["fits-a-node", "node-must-exist", "pool-must-exist", "must-exist"];
+const LASTING_RULES: [&str; 7] = [
+    "fits-a-node",
+    "node-must-exist",
+    "pool-must-exist",
+    "must-exist",
+    "cache-safe",
+    "image-unchanged",
+    "mac-unique",
+];
 /// A valid VM is also valid without any of these attributes.
 const DISPENSABLE: [&str; 8] =
     ["boot", "cloud_init", "home", "meta", "nics", "node_limit", "running", "tags"];
@@ -151,9 +160,9 @@ fn known_successor(old: &Vm, change: &Change) -> Result<Change, Failure> {
     Ok(Change::new(Value::Null, planned))
 }
 
-/// The spec without the volumes and addresses of the VM that it replaces, which would be the only objection that the cluster names.
+/// The spec without the volumes and MAC addresses of the VM that it replaces, which would be the only objection that the cluster names.
 fn beside(old: &Vm, deleted: &[String], mut spec: VmSpec) -> VmSpec {
-    let old_disks = old.spec.clone().unwrap_or_default().disks;
+    let VmSpec { disks: old_disks, nics: old_nics, .. } = old.spec.clone().unwrap_or_default();
     for disk in spec.disks.iter_mut().filter(|disk| !disk.cdrom) {
         let Some(was) = old_disks.iter().find(|was| was.volume == disk.volume) else { continue };
         if !deleted.contains(&disk.volume) {
@@ -163,9 +172,9 @@ fn beside(old: &Vm, deleted: &[String], mut spec: VmSpec) -> VmSpec {
         }
         disk.volume = format!("check-{}", request_id());
     }
-    for nic in &mut spec.nics {
+    let is_old = |mac: &str| old_nics.iter().any(|was| was.mac.parse::<Mac>().ok() == mac.parse().ok());
+    for nic in spec.nics.iter_mut().filter(|nic| is_old(&nic.mac)) {
         nic.mac.clear();
-        nic.addresses.clear();
     }
     spec
 }

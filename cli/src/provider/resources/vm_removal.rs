@@ -39,11 +39,15 @@ pub(super) async fn remove(
     set_power(api, vm, false).await?;
     // Others may have added a disk during the shutdown, or given its name to another VM.
     let vm = &present(api, state).await?;
-    let remove_disks = vm_devices::own_volumes(api, vm, state).await?.kept;
-    if delete_volumes && !remove_disks.is_empty() {
+    let kept = vm_devices::own_volumes(api, vm, state).await?.kept;
+    if delete_volumes && !kept.is_empty() {
+        let disks = vm.spec.as_ref().map_or(&[][..], |spec| &spec.disks);
+        let is_cd = |volume: &String| disks.iter().any(|disk| disk.cdrom && disk.volume == *volume);
+        let (eject_cds, remove_disks) = kept.into_iter().partition(is_cd);
         api.call(UpdateVmRequest {
             name: name(vm),
             remove_disks,
+            eject_cds,
             request_id: request_id(),
             ..UpdateVmRequest::default()
         })

@@ -2,7 +2,7 @@
 
 use pvc_model::Name;
 use pvc_model::network::HostNetwork;
-use pvc_proto::v1::{GetNetworkRequest, GetVmRequest, GetVolumeRequest};
+use pvc_proto::v1::{GetNetworkRequest, GetVmRequest, GetVolumeRequest, VolumePhase};
 use serde_json::Value;
 
 use super::vm_devices::{DELETE_WITH_VM, has_volume, volume_name};
@@ -105,6 +105,14 @@ pub(super) async fn refuse_impossible_disks(
                 ))
                 .help("if the image is new, apply it first: -target=pvc_image.NAME"));
             };
+            if source.status.as_ref().is_none_or(|status| status.phase() != VolumePhase::Ready) {
+                return Err(refuse(format!(
+                    "it would be deleted for a copy of image {image}, which is not ready"
+                ))
+                .help(format!(
+                    "see `pvc storage volume info {image}`, and apply it first: -target=pvc_image.NAME"
+                )));
+            }
             if !admin_only && source.spec.is_some_and(|spec| spec.admin_only) {
                 return Err(refuse(format!("image {image} is admin-only, and its replacement would not be"))
                     .rule(ADMIN_ONLY_APART));
