@@ -329,6 +329,17 @@ def test_ansible_warns_of_a_guest_that_did_not_shut_down(start_site):
 
 
 @pytest.mark.long
+def test_ansible_resumes_a_paused_guest(start_site):
+    site = start_site()
+    started = {"name": "db", "state": "started", "spec": SMALL}
+    site.ansible.vm(started)
+    site.hosts.local("exec hv1 virsh suspend db")
+    wait_for("it is paused", lambda: pvc("vm info db")["status"]["observed"].get("paused"))
+    assert outcomes(site.ansible.vm(started, started)) == ["changed", "ok"]
+    assert "running" in site.hosts.local("exec hv1 virsh domstate db")
+
+
+@pytest.mark.long
 def test_ansible_restarts_a_guest_that_keeps_its_vcpus(start_site):
     ansible = start_site().ansible
     large = {"name": "db", "state": "started", "spec": SMALL | {"vcpus": 3, "max_vcpus": 4, "shutdown_grace_seconds": 1}}

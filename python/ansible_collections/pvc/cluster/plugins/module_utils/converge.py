@@ -152,7 +152,7 @@ class Convergence:
 
     def _switch_on(self) -> None:
         # A VM that should run may have been given up, or been shut down to empty its node.
-        if view.power(self._vm) != "on" or view.state(self._vm) in ("failed", "stopped"):
+        if view.power(self._vm) != "on" or view.state(self._vm) in ("failed", "stopped") or view.is_paused(self._vm):
             self._power("start", "POWER_ON")
         if not self._check_mode:
             self._wait.running(self._wanted.wait_for)

@@ -15,6 +15,11 @@ def state(vm: Vm) -> str:
     return str(vm["status"]["phase"]).removeprefix("VM_PHASE_").lower()
 
 
+def is_paused(vm: Vm) -> bool:
+    """Also if it has suspended itself. Its state is still "running"."""
+    return bool((vm["status"].get("observed") or {}).get("paused"))
+
+
 def power(vm: Vm) -> str:
     return str(vm["desired"]).removeprefix("POWER_").lower()
 

@@ -99,7 +99,7 @@ class Waiting:
             vm = self._api.get_vm(self._name)
             if view.state(vm) == "failed" or view.power(vm) != "on":
                 raise FailedError(f"vm/{self._name} does not run: {view.describe_state(vm)}")
-            if view.state(vm) not in RUNNING:
+            if view.state(vm) not in RUNNING or view.is_paused(vm):
                 raise _NotYet(view.describe_state(vm))
             if event in IP_VERSIONS and not view.address(vm, IP_VERSIONS[event]):
                 raise _NotYet(f"the cluster knows no IPv{IP_VERSIONS[event]} address of it")
