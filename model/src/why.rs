@@ -47,7 +47,10 @@ fn finding(topic: impl Into<String>, text: impl Into<String>, at: Option<Timesta
 
 /// Explains the state of a VM and its placement.
 pub fn of_vm(world: &World, vm: &Vm) -> Vec<Finding> {
-    let mut found = vec![state(world, vm)];
+    let node = vm.placement.as_ref().and_then(|placement| world.nodes.get(&placement.node));
+    let lost_node =
+        node.map(|node| &**node).filter(|node| node.status.reachability == Reachability::Unreachable);
+    let mut found = vec![state(world, vm, lost_node)];
     let waits = vm.waits.as_ref();
     found.extend(waits.map(|waits| {
         let text = format!("it has lost its node, and is waiting for another: {}", waits.reason);
@@ -84,10 +87,11 @@ pub fn of_vm(world: &World, vm: &Vm) -> Vec<Finding> {
     found.push(finding("recovery", text, None));
     found.extend(last_task(world, |task| task.subject.uid() == vm.uid()));
     found.extend(faults(world, &vm.subject()));
+    found.extend(lost_node.iter().flat_map(|node| faults(world, &format!("node/{}", node.meta.name))));
     found
 }
 
-fn state(world: &World, vm: &Vm) -> Finding {
+fn state(world: &World, vm: &Vm, lost_node: Option<&Node>) -> Finding {
     let (phase, reason) = vm_phase(world, vm);
     let word = match phase {
         VmPhase::Stopped if vm.desired == Power::Disabled => "it is disabled",
@@ -111,7 +115,11 @@ fn state(world: &World, vm: &Vm) -> Finding {
     let reasons: Vec<&str> =
         waits.into_iter().chain((!reason.is_empty()).then_some(reason.as_str())).collect();
     let text = if reasons.is_empty() { word.to_string() } else { format!("{word}: {}", reasons.join("; ")) };
-    finding("state", text, vm.current_observation().map(|seen| seen.since))
+    let since = match lost_node {
+        Some(node) if phase == VmPhase::Unknown => Some(node.status.since),
+        Some(_) | None => vm.current_observation().map(|seen| seen.since),
+    };
+    finding("state", text, since)
 }
 
 fn placement(world: &World, vm: &Vm) -> Vec<Finding> {
@@ -259,7 +267,7 @@ fn isolation(world: &World, node: &Node) -> Option<Finding> {
 fn leaving(leaving: &Leaving) -> Finding {
     let policy = leaving.policy.as_str();
     let text = match (leaving.empty, leaving.policy) {
-        (true, _) => "its host was shut down in an orderly way and has no VMs: it is expected to be unreachable".to_owned(),
+        (true, _) => "its host was shut down in an orderly way and runs no VMs: it is expected to be unreachable".to_owned(),
         (false, OnShutdown::Keep) => {
             "its host was shut down in an orderly way, and its VMs wait for it: it is not fenced for a quarter of an hour".to_owned()
         }
@@ -278,7 +286,7 @@ fn fence(fence: &Fence, waits_for_admin: bool) -> Finding {
         Some(proof) => format!("proof: {}, by {}", proof.kind.as_str(), proof.by),
     };
     let now = match fence.phase {
-        FencePhase::Fencing => "is being fenced: it gets no lease",
+        FencePhase::Fencing => "is being fenced: its VMs start elsewhere when it is proven to be off",
         FencePhase::Fenced => "is fenced: its VMs may run elsewhere",
         FencePhase::Returned if waits_for_admin => {
             "is back from a fence and accepts no VM until an administrator runs `pvc node ready`"
@@ -379,6 +387,25 @@ mod tests {
                 reason("hv3", false, Some(Obstacle::Unreachable)),
             ]
         );
+    }
+
+    #[test]
+    fn a_vm_of_a_lost_node_has_the_time_and_the_faults_of_that_loss() {
+        let mut c = Cluster::of(&["hv1", "hv2"]);
+        c.running("a", "hv1");
+        c.ok(RaiseFault {
+            name: name("fence-stuck.hv1"),
+            subject: "node/hv1".into(),
+            message: "hv1 can't be fenced".into(),
+            help: "power it off".into(),
+            affected: [].into(),
+        });
+        let fault = "fault: hv1 can't be fenced".to_owned();
+        assert!(!told(&of_vm(&c.world, &c.vm("a"))).contains(&fault));
+        c.unreachable("hv1");
+        let found = of_vm(&c.world, &c.vm("a"));
+        assert_eq!(found[0].at, Some(c.world.nodes[&name("hv1")].status.since));
+        assert!(told(&found).contains(&fault));
     }
 
     #[test]

@@ -101,7 +101,7 @@ impl LeaveArgs {
         if had_ca && !self.without_cluster {
             tell(
                 "It had the key of the cluster's CA. If others could have copied that, replace the CA: pvc cluster ca \
-                 roll",
+                 rotate",
             );
         }
         Ok(())

@@ -68,6 +68,7 @@ pub enum NodeCommand {
         node: Option<String>,
     },
     /// Put a node into maintenance: move its VMs away, and place no new ones there
+    #[command(alias = "drain")]
     Flush {
         node: String,
         /// Show where each VM would go, but change nothing

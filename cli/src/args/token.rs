@@ -47,7 +47,7 @@ pub enum TokenCommand {
 pub enum RoleWord {
     /// Read only
     Viewer,
-    /// Like viewer, and run, change and move VMs and volumes
+    /// Like viewer, and manage VMs, volumes, client networks and firewalls, and flush nodes
     Operator,
     /// Like operator, and change the cluster itself
     Admin,

@@ -43,11 +43,13 @@ async fn roll(cx: &mut Context<'_>) -> Result<(), Failure> {
         now = cx.call(RollAuthorityRequest { begin: true, end: false, request_id: request_id() }).await?;
     }
     let (mut end, mut renewed, mut told) = (false, false, String::new());
+    let mut is_own_renewed = false;
     loop {
         if now.step() == AuthorityStep::Sign && !renewed {
             renewed = true;
             match renew_own(cx).await {
                 Ok(_) => {
+                    is_own_renewed = true;
                     cx.reconnect();
                     cx.io.note("your own certificate is renewed");
                 }
@@ -75,6 +77,13 @@ async fn roll(cx: &mut Context<'_>) -> Result<(), Failure> {
             false => status(cx).await?,
         };
         if now.step() == AuthorityStep::Unspecified {
+            // The file of the first renewal has the old root too.
+            if is_own_renewed && let Err(failure) = renew_own(cx).await {
+                cx.io.note(format!(
+                    "warning: you still trust the old root; run `pvc certificate renew`: {}",
+                    failure.detail
+                ));
+            }
             if !cx.global.quiet {
                 cx.io.note(
                     "copy /etc/pvc/ca of a coordinator again: an earlier copy opens no later state backup",

@@ -85,9 +85,10 @@ async fn add(cx: &mut Context<'_>, new: Add) -> Result<(), Failure> {
     }
     let default = default.unwrap_or_else(|| name.clone());
     let shown = Shown::of(&name, &connection, Some(&default));
-    own.connections.insert(name.clone(), connection.clone());
+    let earlier = own.connections.insert(name.clone(), connection.clone());
     own.save(&path)?;
-    cx.done(&shown, &name, format!("connection/{name} added{known_as}"))
+    let done = if earlier.is_some() { "replaced" } else { "added" };
+    cx.done(&shown, &name, format!("connection/{name} {done}{known_as}"))
 }
 
 /// Adds the cluster's other coordinators to the user's own connection, so that it outlives the hosts that it names.

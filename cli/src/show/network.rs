@@ -164,7 +164,7 @@ fn served(page: Page, managed: &ManagedNetwork, primary: Option<&Node>) -> Page 
         let dhcp = match &subnet.dhcp {
             Some(dhcp) => {
                 let time = std::time::Duration::from_secs(dhcp.lease_seconds.into());
-                format!("{}, for {}", range(dhcp), duration(time))
+                format!("{}, lease time {}", range(dhcp), duration(time))
             }
             None if family == "IPv6" && !subnet.gateway.is_empty() => {
                 "none: guests make their addresses from the prefix".to_owned()

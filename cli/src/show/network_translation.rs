@@ -67,7 +67,7 @@ fn way_out(
         return vec![format!("{family}: none; a management network reaches only the coordinators' API")];
     }
     if v4 && managed.nat {
-        return vec!["IPv4: guests come from an address of the primary (source NAT)".to_owned()];
+        return vec!["IPv4: by source NAT on the primary".to_owned()];
     }
     let peers = info.fabric.iter().flat_map(|fabric| &fabric.peers);
     let peers: Vec<&str> =
@@ -122,8 +122,7 @@ mod tests {
         let peer = Peer { name: "rtr1".into(), address: "2001:db8::1".into(), ..Peer::default() };
         info.fabric = Some(Fabric { peers: vec![peer], ..Fabric::default() });
         managed.nat = true;
-        let expected =
-            ["IPv4: guests come from an address of the primary (source NAT)", "IPv6: announced to rtr1"];
+        let expected = ["IPv4: by source NAT on the primary", "IPv6: announced to rtr1"];
         assert_eq!(ways_out("lan", &managed, &info), expected);
         managed.ipv4 = subnet("10.1.0.0/24", "");
         assert_eq!(ways_out("lan", &managed, &info), expected[1..], "it is not routed");

@@ -324,7 +324,7 @@ async fn a_network_is_made_changed_shown_and_removed() {
         "MTU:                 1400",
         "Domain:              lan.example",
         "Time servers:        10.9.0.1",
-        "IPv4 DHCP:           10.1.0.100-10.1.0.199, for 1 h 0 m",
+        "IPv4 DHCP:           10.1.0.100-10.1.0.199, lease time 1 h 0 m",
         "  vm/web1",
         "  10.1.0.100  52:54:00:00:00:01  vm/web1",
         "Seen by hv1:\n  primary: gateways, DHCP, names\n  bridge up, with 10.1.0.1\n",
@@ -529,7 +529,7 @@ async fn ways_between_guests_and_the_outside() {
     assert_eq!(home.pvc(&["network", "address", "list", "lan", "-o", "name"]).await.out, "192.0.2.50\n");
     let ran = home.pvc(&["network", "info", "lan"]).await;
     for line in [
-        "Outside access:\n  IPv4: guests come from an address of the primary (source NAT)\n",
+        "Outside access:\n  IPv4: by source NAT on the primary\n",
         "Port forwards:\n  web: tcp port 443 of the floating address to 10.1.0.10:8443\n",
         "Outside addresses:\n  192.0.2.50 to 10.1.0.10\n",
     ] {

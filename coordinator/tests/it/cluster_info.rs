@@ -89,7 +89,7 @@ async fn what_is_not_well_is_told_in_words() {
     assert!(!told.healthy);
     let says =
         |told: &v1::ClusterStatus, word: &str| told.problems.iter().any(|problem| problem.contains(word));
-    assert!(says(&told, "node hv3 has been unreachable"), "{:?}", told.problems);
+    assert!(says(&told, "node hv3 is unreachable"), "{:?}", told.problems);
     assert!(says(&told, "vm/web1 has failed: no kernel"), "{:?}", told.problems);
     assert!(says(&told, "pvc cluster voter add hv4"), "{:?}", told.problems);
     assert_eq!((told.nodes, told.nodes_reachable, told.vms_failed, told.faults), (4, 2, 1, 3));

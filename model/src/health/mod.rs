@@ -264,7 +264,7 @@ pub fn readings(
             Condition::Behind => (
                 Some(following.map_or(Level::Good, behind)),
                 format!("coordinator {node} does not confirm new log entries"),
-                format!("check that its pvcd runs and that its disk has space: pvc node log {node}"),
+                format!("check that {node} runs; there, see `systemctl status pvcd` and the free space of its disk"),
             ),
             Condition::Lagging => (
                 Some(following.map_or(Level::Good, lagging)),

@@ -86,7 +86,7 @@ pub async fn destroy(cx: &mut Context<'_>, destroy: Destroy) -> Result<(), Failu
         // An armed guard needs the cluster to stop. Otherwise its watchdog resets the host.
         on_all(&members, &["systemctl", "stop", "pvc-guard.service"]).await?;
         on_all(&members, &["pvc-bootstrap", "destroy", "stop", &first.cluster_id]).await?;
-        progress(cx, "wiping Ceph's disks, and cleaning the hosts");
+        progress(cx, "cleaning the hosts");
         on_all(&members, &["pvc-bootstrap", "destroy", "clean", &first.cluster_id]).await
     };
     let printed = until_interrupted(stages).await?;

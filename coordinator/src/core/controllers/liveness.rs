@@ -113,7 +113,6 @@ impl<S: LeaderContext> Liveness<S> {
     /// The message and help of the fault. They contain only what stays true while the fault exists, because
     /// the node's VMs may be started elsewhere at any moment.
     fn words(&self, node: &Name) -> (String, String) {
-        let grace = self.coordinator.grace();
         match self.coordinator.heartbeats().heard_elsewhere(node) {
             Some(_) => (
                 format!(
@@ -122,7 +121,7 @@ impl<S: LeaderContext> Liveness<S> {
                 format!("repair the network between {node} and the coordinators"),
             ),
             None => (
-                format!("node {node} has been unreachable for more than {} s", grace.as_secs_f32()),
+                format!("node {node} is unreachable"),
                 format!(
                     "check its power and network, then its daemon; `pvc why node {node}` shows what happens \
                      to its VMs"

@@ -49,7 +49,9 @@ impl PublicKey {
                     Algorithm::PS512 => &RSA_PSS_2048_8192_SHA512,
                     _ => return Err(Unspecified),
                 };
-                RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
+                // Some providers in Java put a sign byte before it, which ring refuses.
+                let n = n.strip_prefix(&[0]).unwrap_or(n);
+                RsaPublicKeyComponents { n, e: e.as_slice() }.verify(parameters, message, signature)
             }
             DecodingKeyKind::SecretOrDer(point) => {
                 let key = match self.algorithm {

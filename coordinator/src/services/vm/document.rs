@@ -232,6 +232,7 @@ pub(in crate::services) async fn ask_hosts(shared: &Shared, then: &World, vm: &V
     let Some((node, why)) = refusals.first() else { return Ok(()) };
     let others = match refusals.len() {
         1 => String::new(),
+        2 => ", and another host refuses it too".to_owned(),
         count => format!(", and {} other hosts refuse it too", count - 1),
     };
     let detail = format!("node {node}: {why}{others}");
