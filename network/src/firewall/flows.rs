@@ -115,7 +115,12 @@ impl Flows {
         let may_have_detours =
             plan.gateway_role.has_gateways() && !plan.fabric.peers.is_empty() && has_nat(plan);
         if may_have_detours && self.detours_ended.is_none_or(|last| last.elapsed() >= DETOURS_EVERY) {
-            delete(&format!("--mark {DETOUR_MARK}/{DETOUR_MARK}")).await?;
+            let hops = Netlink::open().map_err(NetlinkError::from)?.next_hops().await?;
+            let has_detour =
+                hops.iter().any(|hop| plan.coordinators.iter().any(|(_, address)| *address == hop.address));
+            if !has_detour {
+                delete(&format!("--mark {DETOUR_MARK}/{DETOUR_MARK}")).await?;
+            }
             self.detours_ended = Some(Instant::now());
         }
         Ok(())

@@ -299,9 +299,10 @@ impl Reconciler for Firewall {
         let ways = ways::table(plan);
         self.rules.update(&plan.networks);
         let internal = networks::internal(&self.site, &devices).await;
-        let internal = internal.map_err(|error| {
-            Blocked::new(format!("{NFT_FAILED}the host's own networks can't be read: {error}"))
-        })?;
+        let unreadable =
+            |error| Blocked::new(format!("{NFT_FAILED}the host's own networks can't be read: {error}"));
+        let internal = internal.map_err(unreadable)?;
+        let side_ways = crate::links::side_ways(&self.site, plan, &devices).await.map_err(unreadable)?;
         let foreign_bridges = networks::foreign_bridges(plan, &devices);
         // Only guests that look like this host are kept from them.
         let storage = if translation::has_nat(plan) { storage_servers() } else { Vec::new() };
@@ -312,6 +313,7 @@ impl Reconciler for Firewall {
             pressure,
             foreign_bridges,
             tunnel_end: Some(self.site.address),
+            side_ways,
         };
 
         let (mut chains, mut complaints) = self.rules.settle();

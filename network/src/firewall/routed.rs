@@ -53,6 +53,8 @@ pub struct Around {
     pub foreign_bridges: Vec<String>,
     /// This host's address in the cluster network. None: it is unknown.
     pub tunnel_end: Option<IpAddr>,
+    /// The indexes of the devices that forward only for the guests' sake.
+    pub side_ways: Vec<u32>,
 }
 
 impl Around {
@@ -176,10 +178,16 @@ fn forward_guard(around: &Around, management: &ManagementRules) -> Vec<NftRule> 
         NftRule::new(SWITCHED, "accept"),
         NftRule::new(format!("{} oifname != @known", around.any_client("oifname")), "counter drop"),
     ];
-    let hosts = vec![
+    let mut hosts = vec![
         NftRule::new("ip daddr @hosts4 iifname @known", "counter drop"),
         NftRule::new("ip6 daddr @hosts6 iifname @known", "counter drop"),
     ];
+    if !around.side_ways.is_empty() {
+        hosts.push(NftRule::new(
+            format!("ip daddr @hosts4 iif {}", acl::one_of(&around.side_ways)),
+            "counter drop",
+        ));
+    }
     [first, management.forward.clone(), hosts].concat()
 }
 

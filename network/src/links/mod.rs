@@ -37,6 +37,7 @@ use wanted::Wanted;
 pub(crate) use diff::VXLAN_PORT;
 pub use names::bridge_mac;
 pub(crate) use names::is_ours;
+pub(crate) use wanted::side_ways;
 
 /// The maximum number of checks in one pass: for the bridges, the devices on them, the port flags, and to confirm that
 /// nothing is left.
@@ -78,9 +79,7 @@ impl Links {
         for look in 0..LOOKS {
             let devices = netlink.devices().await?;
             let mut wanted = wanted::wanted(&self.site, plan, &devices);
-            if plan.gateway_role.is_coordinator() && !wanted.networks.is_empty() {
-                wanted.forward_from_outside(plan, &netlink.addresses().await?);
-            }
+            wanted.forwarding.extend(side_ways(&self.site, plan, &devices).await?);
             if look == 0 {
                 self.for_the_whole_host(plan.gateway_role.is_coordinator(), &wanted, &devices, &mut done);
                 self.take_away(&wanted, &devices, &mut done);

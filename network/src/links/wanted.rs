@@ -9,7 +9,7 @@ use pvc_model::network::{Attachment, HostNetwork, Network, NetworkKind, OVERLAY_
 
 use super::names::bridge_mac;
 use crate::Site;
-use crate::netlink::{Address, Device, Kind};
+use crate::netlink::{Address, Device, Kind, Netlink, NetlinkError};
 
 /// How much longer the outer header of the overlay is with IPv6 addresses.
 const IPV6_HEADER_MORE: u32 = 20;
@@ -89,27 +89,39 @@ pub(super) fn wanted(site: &Site, plan: &HostPlan, devices: &[Device]) -> Wanted
             .push(format!("there is no device {device}, which network {}{more} needs", networks[0]));
     }
     if plan.gateway_role.is_coordinator() {
-        let names = [Some(site.cluster_device.as_str()), site.upstream_device.as_deref()];
-        let ways = names.into_iter().flatten().filter_map(|name| Device::addressed(devices, name));
-        wanted.forwarding = ways.map(|device| device.index).collect();
+        wanted.forwarding = main_ways(site, devices);
         wanted.forwards_v6 = wanted.networks.iter().any(|network| network.serves_v6);
     }
     host_networks(site, plan, devices, find, &mut wanted);
     wanted
 }
 
-impl Wanted {
-    /// The routers and the floating address bring packets for guests, on whichever devices they are.
-    pub(super) fn forward_from_outside(&mut self, plan: &HostPlan, addresses: &[Address]) {
-        let sources = Vec::from_iter(plan.fabric.peers.iter().map(|peer| peer.address).chain(plan.floating));
-        for own in addresses.iter().filter(|own| own.address.is_ipv4()) {
-            let is_way_in = IpNet::new(own.address, own.prefix)
-                .is_ok_and(|net| sources.iter().any(|source| net.contains(source)));
-            if is_way_in && !self.forwarding.contains(&own.device) {
-                self.forwarding.push(own.device);
-            }
-        }
+/// The devices by which a coordinator reaches the other hosts and the site.
+fn main_ways(site: &Site, devices: &[Device]) -> Vec<u32> {
+    let names = [Some(site.cluster_device.as_str()), site.upstream_device.as_deref()];
+    names.into_iter().flatten().filter_map(|name| Some(Device::addressed(devices, name)?.index)).collect()
+}
+
+/// The other devices on which a coordinator gets packets for guests: those of routers and of the floating address.
+pub(crate) async fn side_ways(
+    site: &Site,
+    plan: &HostPlan,
+    devices: &[Device],
+) -> Result<Vec<u32>, NetlinkError> {
+    let sources = Vec::from_iter(plan.fabric.peers.iter().map(|peer| peer.address).chain(plan.floating));
+    if sources.is_empty() || plan.networks.is_empty() || !plan.gateway_role.is_coordinator() {
+        return Ok(Vec::new());
     }
+    let has_source = |own: &&Address| {
+        let network = IpNet::new(own.address, own.prefix);
+        own.address.is_ipv4()
+            && network.is_ok_and(|network| sources.iter().any(|source| network.contains(source)))
+    };
+    let addresses = Netlink::open()?.addresses().await?;
+    let mut found: BTreeSet<u32> = addresses.iter().filter(has_source).map(|own| own.device).collect();
+    let main = main_ways(site, devices);
+    found.retain(|device| !main.contains(device));
+    Ok(found.into_iter().collect())
 }
 
 fn for_network(

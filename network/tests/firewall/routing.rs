@@ -276,3 +276,19 @@ fn the_cluster_network_is_closed_if_its_device_is_a_port_of_a_bridge() {
     lab.host.firewall(site()).reconcile(&Lab::plan(&[], &[]));
     assert!(lab.first.connects("10.255.9.9:80", NEVER).is_none());
 }
+
+#[test]
+fn the_link_of_the_floating_address_leads_to_guests_but_not_into_the_cluster_network() {
+    let Some(lab) = Lab::new() else { return };
+    let Some(side) = Ns::new() else { return };
+    lab.host.cable("side0", &side, "eth0");
+    lab.host.ip(&["addr add 203.0.113.1/24 dev side0"]);
+    side.ip(&["addr add 203.0.113.2/24 dev eth0", "route add default via 203.0.113.1"]);
+    let listen = |ns: &Ns| ns.run(|| std::net::TcpListener::bind("0.0.0.0:80")).expect("a listener");
+    let _listeners = [listen(&lab.other), listen(&lab.first)];
+    assert!(side.connects("10.255.0.2:80", SOON).is_some());
+    let floating = "203.0.113.9".parse().ok();
+    lab.host.firewall(site()).reconcile(&HostPlan { floating, ..Lab::plan(&[], &[]) });
+    assert!(side.connects("10.255.0.2:80", NEVER).is_none());
+    assert!(side.connects("10.1.0.7:80", SOON).is_some());
+}
