@@ -382,7 +382,9 @@ impl<'a> Planner<'a> {
             attached.contains(&item.uid) || needed.contains(&item.uid) && item.backup.is_some()
         });
         // The earlier namesake of a chosen VM may have been renamed, and still have the tag.
-        let chosen: BTreeSet<String> = contents.vms.iter().map(|vm| vm.item.subject()).collect();
+        let mut chosen: BTreeSet<String> = contents.vms.iter().map(|vm| vm.item.subject()).collect();
+        let tagged = self.saved.world.vms.values().filter(|vm| !vm.spec.tags.is_disjoint(self.tags));
+        chosen.extend(tagged.map(|vm| vm.subject()));
         contents.left.retain(|left| chosen.contains(&left.subject));
     }
 }

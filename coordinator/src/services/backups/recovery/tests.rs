@@ -275,6 +275,19 @@ async fn a_volume_with_a_backup_from_after_the_state_is_restored() {
 }
 
 #[tokio::test]
+async fn a_renamed_disk_leaves_its_name_to_a_younger_volume_with_a_backup() {
+    let mut saved = vm(meta("db", 1, 1), &["old", "data"]);
+    saved.spec.disks[0].serial = "data".into();
+    saved.spec.disks[1].serial = "new".into();
+    let objects = [Object::Vm(saved), volume(meta("old", 2, 1)), volume(meta("data", 3, 20))];
+    let backups = [of_disk_from(backup("vm/db", 1, 10, &["data"]), 1), backup("volume/new", 3, 30, &["new"])];
+    let mut vault = Vault::with(objects, backups);
+    vault.archive.vms.insert(id(10), vm(meta("db", 1, 1), &["data"]));
+    assert_eq!(vault.sources().await, "vm/db@10 volume/data@30");
+    assert_eq!(vault.contents().await.vms[0].namesakes, [name("data")].into());
+}
+
+#[tokio::test]
 async fn a_vm_that_was_tagged_after_the_state_is_chosen_and_a_tag_of_none_is_refused() {
     let mut vault = Vault::with([web(&[])], [backup("vm/web", 1, 110, &[])]);
     let mut tagged = vm(meta("web", 1, 1), &[]);

@@ -207,14 +207,17 @@ async fn claims(planner: &Planner<'_>, index: &Index<'_>, vms: &[VmItem]) -> Res
             claims.names.extend(names.iter().map(|name| (name.clone(), vm)));
         }
         let Some(saved) = old.vm_by_uid(vm) else { continue };
+        let has_newer = |volume: &Volume| {
+            index
+                .get(&volume.meta.uid)
+                .is_some_and(|own| time_of(own[0]) > time_of(backup) && !own[0].damaged)
+        };
         for disk in saved.spec.disks.iter().filter(|disk| !disk.cdrom) {
             let Some(volume) = old.volumes.get(&disk.volume).filter(|volume| !volume.spec.image) else {
                 continue;
             };
-            let has_newer = index
-                .get(&volume.meta.uid)
-                .is_some_and(|own| time_of(own[0]) > time_of(backup) && !own[0].damaged);
-            if has_newer && saved.spec.raw_xml.is_empty() || claims.covered.contains(&volume.meta.uid) {
+            if has_newer(volume) && saved.spec.raw_xml.is_empty() || claims.covered.contains(&volume.meta.uid)
+            {
                 continue;
             }
             let is_other = |name: &Name, volume: &Volume| {
@@ -229,7 +232,9 @@ async fn claims(planner: &Planner<'_>, index: &Index<'_>, vms: &[VmItem]) -> Res
             let Some(name) = name.filter(is_its_disk) else { continue };
             let is_in_use = old.volumes.contains_key(&name) || !names.contains(&name);
             let is_given_away = is_in_use && saved.volume_names().all(|own| *own != name)
-                || old.volumes.get(&name).is_some_and(|successor| is_other(&name, successor));
+                || old.volumes.get(&name).is_some_and(|successor| {
+                    is_other(&name, successor) || name != disk.volume && has_newer(successor)
+                });
             if is_given_away && saved.spec.raw_xml.is_empty() && !planner.is_after_state(backup) {
                 claims.namesakes.entry(vm).or_default().insert(name);
                 claims.covered.insert(volume.meta.uid);
