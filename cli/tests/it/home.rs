@@ -90,6 +90,8 @@ impl Home {
     /// Adds a connection named `lab` with an administrator's certificate. The address does not have to answer.
     pub async fn connect(&self, address: &str) {
         let folder = self.credentials("admin/ann");
+        let known = self.pvc(&["connection", "list", "-o", "name"]).await.out;
+        let done = if known.lines().any(|name| name == "lab") { "replaced" } else { "added" };
         let ran = self
             .pvc(&[
                 "connection",
@@ -103,6 +105,6 @@ impl Home {
                 "--offline",
             ])
             .await;
-        assert_eq!((ran.exit, ran.out.as_str()), (0, "connection/lab added\n"), "{ran:?}");
+        assert_eq!((ran.exit, &ran.out), (0, &format!("connection/lab {done}\n")), "{ran:?}");
     }
 }
