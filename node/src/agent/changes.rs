@@ -87,7 +87,7 @@ impl ChangeMemory {
         self.problem.is_empty() && self.has.as_ref().is_some_and(|has| has.disks != wanted.disks)
     }
 
-    /// Whether the guest was last told a smaller size of this volume.
+    /// Whether the volume has been resized, and QEMU does not know the new size yet.
     pub fn is_outgrown_by(&self, volume: &Volume) -> bool {
         let mut disks = self.has.iter().flat_map(|has| &has.disks);
         disks.any(|(disk, size)| disk.volume == volume.meta.name && *size < volume.status.size_bytes)
