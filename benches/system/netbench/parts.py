@@ -195,3 +195,6 @@ def restart(bench):
     wait_for("an answer through it", guest.answers, within=30, every=0.1)
     took = (time.monotonic() - began) * MS
     bench.report.measured("bridge deleted on the primary: until the guest answers again", [took])
+    bench.guests()
+    took = (time.monotonic() - began) * MS
+    bench.report.measured("bridge deleted on the primary: until all guests answer again", [took])

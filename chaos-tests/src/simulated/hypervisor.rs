@@ -196,6 +196,10 @@ impl Hypervisor for Watched {
         self.pause.hold(self.inner.update_nic(uid, port)).await
     }
 
+    async fn reconnect_nic(&self, port: &NicPort) -> Result<(), HypervisorError> {
+        self.inner.reconnect_nic(port).await
+    }
+
     async fn detach_nic(&self, uid: Uid, mac: Mac) -> Result<(), HypervisorError> {
         self.pause.hold(self.inner.detach_nic(uid, mac)).await
     }

@@ -16,6 +16,7 @@ mod apply;
 mod diff;
 mod names;
 mod neighbours;
+mod ports;
 mod remove;
 mod wanted;
 
@@ -37,6 +38,7 @@ use wanted::Wanted;
 pub(crate) use diff::VXLAN_PORT;
 pub use names::bridge_mac;
 pub(crate) use names::is_ours;
+pub use ports::{LoosePort, PortError};
 pub(crate) use wanted::side_ways;
 
 /// The maximum number of checks in one pass: for the bridges, the devices on them, the port flags, and to confirm that

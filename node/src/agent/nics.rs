@@ -140,7 +140,7 @@ pub(super) async fn put_right(hypervisor: Arc<dyn Hypervisor>, uid: Uid, wanted:
         Ok(has) => has,
         Err(error) => return format!("its NICs could not be listed: {error}"),
     };
-    let mut problems = Vec::new();
+    let mut problems = reconnect(hypervisor.as_ref(), wanted, &has).await;
     let mut moved = Vec::new();
     let has_other_mtu = |port: &NicPort| hypervisor.has_other_mtu(port);
     let steps = steps(wanted, &has, has_other_mtu);
@@ -178,6 +178,18 @@ pub(super) async fn put_right(hypervisor: Arc<dyn Hypervisor>, uid: Uid, wanted:
         }
     }
     problems.join("; ")
+}
+
+/// For NICs that keep their bridge, which may have been deleted and created again. Returns what failed.
+async fn reconnect(hypervisor: &dyn Hypervisor, wanted: &[GuestNic], has: &[LiveNic]) -> Vec<String> {
+    let stays =
+        |port: &&NicPort| wanted.iter().any(|nic| nic.port.mac == port.mac && nic.port.bridge == port.bridge);
+    let mut problems = Vec::new();
+    for port in has.iter().filter(|there| there.ours).map(|there| &there.port).filter(stays) {
+        let error = hypervisor.reconnect_nic(port).await.err();
+        problems.extend(error.map(|error| format!("NIC {}: {error}", port.mac)));
+    }
+    problems
 }
 
 /// For a NIC that stays in a network which it should have left. The spoof check knows only the wanted NICs,

@@ -515,6 +515,9 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// Changes the settings of a NIC that the running guest has. If repeated: no change.
     async fn update_nic(&self, uid: Uid, port: &NicPort) -> Result<(), HypervisorError>;
 
+    /// Connects this NIC's device on the host to the bridge of `port`, if it is a port of no bridge. Otherwise: no change.
+    async fn reconnect_nic(&self, port: &NicPort) -> Result<(), HypervisorError>;
+
     /// Removes a NIC from a running guest. Succeeds if the guest does not have it. The NIC is gone only when
     /// [`Hypervisor::nics`] no longer shows it: the guest's operating system must release it, and may never do so.
     async fn detach_nic(&self, uid: Uid, mac: Mac) -> Result<(), HypervisorError>;

@@ -285,6 +285,11 @@ impl Hypervisor for FakeHypervisor {
         self.world.look(|s| s.update_nic(&self.host, uid, port))
     }
 
+    /// Its NICs never lose their bridges.
+    async fn reconnect_nic(&self, _: &NicPort) -> Result<(), HypervisorError> {
+        Ok(())
+    }
+
     async fn detach_nic(&self, uid: Uid, mac: Mac) -> Result<(), HypervisorError> {
         self.reach("detach a NIC").await?;
         self.world.look(|s| s.detach_nic(&self.host, uid, mac))

@@ -441,6 +441,11 @@ impl Hypervisor for Libvirt {
         self.change_guest("change a NIC", uid, update).await
     }
 
+    async fn reconnect_nic(&self, port: &NicPort) -> Result<(), HypervisorError> {
+        let result = nics::reconnect(port, self.config.bridges_of.as_ref()).await;
+        result.map_err(|error| HypervisorError::Refused { request: "connect it", detail: error.to_string() })
+    }
+
     async fn detach_nic(&self, uid: Uid, mac: Mac) -> Result<(), HypervisorError> {
         let detach = move |domain: &Domain| nics::detach(domain, uid, mac);
         self.change_guest("detach a NIC", uid, detach).await

@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd as _;
 use pvc_model::network::Vni;
 use pvc_model::vm::Mac;
 use pvc_model::{Name, Uid};
-use pvc_network::links::bridge_mac;
+use pvc_network::links::{LoosePort, PortError, bridge_mac};
 use rustix::net;
 use virt::domain::Domain;
 use virt::sys;
@@ -88,6 +88,17 @@ pub(super) fn update(domain: &Domain, uid: Uid, port: &NicPort) -> Result<(), Ca
         return Err(CallError::Said(HypervisorError::Refused { request: "change a NIC", detail }));
     };
     domain.update_device_flags(&wanted, LIVE)?;
+    Ok(())
+}
+
+/// libvirt does not notice that the device has lost its bridge, so an update of the NIC would do nothing.
+pub(super) async fn reconnect(port: &NicPort, node: Option<&Name>) -> Result<(), PortError> {
+    let Some(loose) = LoosePort::find(&port.device()).await? else { return Ok(()) };
+    if !has_bridge(&port.bridge, node) {
+        return Err(PortError::NoBridge(port.bridge.clone()));
+    }
+    loose.connect(&port.bridge).await?;
+    tracing::info!(mac = %port.mac, bridge = port.bridge, "a NIC had lost its bridge, and is connected again");
     Ok(())
 }
 
