@@ -94,7 +94,7 @@ pub struct Goal {
     pub others: &'static [System],
     pub figure: Figure,
     pub ratio: f64,
-    /// The ratio in docs/figures.md. None: it has none.
+    /// The ratio of an earlier run, against which regressions are judged.
     pub recorded: Option<f64>,
 }
 
