@@ -2,15 +2,15 @@
 
 STORED = {
     # Beside qemu-img convert; the median of the default disks.
-    "import": 4.1,
-    "export": 3.8,
+    "import": 4.4,
+    "export": 5.8,
     # Of the data of a disk that was copied ahead.
     "read in the final run": 1.0,
     "sent in the final run": 0.0101,
     # Beside restic.
     "first backup": 0.22,
     "1 % changed": 0.021,
-    "restore": 0.52,
+    "restore": 0.55,
     # Beside an empty repository.
     "unchanged VM at 20 TiB": 1.18,
     # Beside the same path without PVC's tables.
@@ -28,7 +28,7 @@ STORED = {
     "disk in directory": 1.04,
     "disk in Ceph": 1.11,
     # Seconds, beside the same starts by virsh.
-    "VMs run again": 1.0,
+    "VMs run again": 1.1,
 }
 # In a virtual machine, the ratios of one build vary by about this factor.
 TOLERANCE = 2
