@@ -7,7 +7,8 @@
 //!                     gateway's address (primary)  └─ bridged: vlan20 ── bridge_device ── the site's switches
 //! ```
 //! A pass reads all devices with their settings from the kernel at once, changes what differs, and reads again, because
-//! some devices can only be created on top of others. The devices of guests' NICs belong to the hypervisor.
+//! some devices can only be created on top of others. The devices of guests' NICs belong to the hypervisor,
+//! which reconnects them by [`LoosePort`].
 //!
 //! What must never happen here: removing a bridge that has a guest; changing a device that is not PVC's by name, kind
 //! and alias; moving an address of the host itself.
