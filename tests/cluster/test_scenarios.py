@@ -1,5 +1,6 @@
 """The simulator's scenarios on real hosts. They show whether the simulated hosts and BMCs behave like real ones."""
 
+import os
 import re
 
 import pytest
@@ -20,4 +21,6 @@ def playable():
 
 @pytest.mark.parametrize("scenario", playable(), ids=lambda line: re.sub(r"\W+", "-", line.replace(".story", "").lower()))
 def test_scenarios_on_local_hosts(guest, scenario):
-    run_script(SIMULATOR, "local", scenario, "--guest", guest, "--name", "tstory")
+    owners = {file: file.owner() for file in guest.iterdir()}
+    run_script(SIMULATOR, "local", scenario, "--guest", guest, "--name", f"s{os.getpid()}")
+    assert {file: file.owner() for file in guest.iterdir()} == owners

@@ -4,8 +4,8 @@ use anyhow::{Result, bail};
 use pvc_model::Command;
 use pvc_model::rule::{RuleKind, Strength};
 
-use super::Place;
 use super::observe::Sight;
+use super::{INITRAMFS, KERNEL, Place, SHARED};
 use crate::scenario::event::{BmcState, Event};
 use crate::scenario::{AdminCommand, Guest, Hosts};
 use pvc_coordinator::core::power::BmcFault;
@@ -134,14 +134,14 @@ pub async fn set_fence_delay(place: &Place, seconds: u32) -> Result<()> {
 }
 
 /// The arguments that create and start a guest.
-pub fn guest_words(place: &Place, guest: &Guest) -> Result<Vec<Words>, String> {
+pub fn guest_words(guest: &Guest) -> Result<Vec<Words>, String> {
     let Command::CreateVm { name, spec } = &guest.create else { return Err("no guest".to_owned()) };
-    let file = |file: &str| place.guest.join(file).display().to_string();
+    let file = |file: &str| format!("{SHARED}/{file}");
     let disk = format!("{name}-disk:16M");
     let cmdline = format!("console=ttyS0 quiet pvc.name={name}");
     let mut define =
         words_of(["vm", "define", name.as_str(), "--vcpus", "1", "--memory", MEMORY, "--disk", &disk]);
-    define.extend(words_of(["--kernel", &file("vmlinuz"), "--initrd", &file("initramfs.cpio")]));
+    define.extend(words_of(["--kernel", &file(KERNEL), "--initrd", &file(INITRAMFS)]));
     define.extend(words_of(["--cmdline", &cmdline, "--max-restarts", "100"]));
     define.extend(words_of(["--priority", &spec.priority.to_string()]));
     for node in &spec.node_limit {

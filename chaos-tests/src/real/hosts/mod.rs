@@ -26,6 +26,10 @@ const GUESTS_WITHIN: Duration = Duration::from_secs(180);
 /// Time limit for the cluster's recovery at the end.
 const HEALS_WITHIN: Duration = Duration::from_secs(300);
 const COMMAND_WITHIN: Duration = Duration::from_secs(300);
+const KERNEL: &str = "vmlinuz";
+const INITRAMFS: &str = "initramfs.cpio";
+/// The folder that all hosts share, as they see it.
+const SHARED: &str = "/var/lib/pvc/volumes/shared";
 
 /// The paths of the programs and the guest, the cluster's name, and the factor for time limits.
 #[derive(Clone, Debug)]
@@ -41,8 +45,22 @@ pub struct Place {
 }
 
 impl Place {
+    fn folder(&self) -> PathBuf {
+        PathBuf::from("/var/lib/pvc-local").join(&self.name)
+    }
+
     fn bmc_folder(&self, host: &str) -> PathBuf {
-        PathBuf::from(format!("/var/lib/pvc-local/{}/bmcs/{host}", self.name))
+        self.folder().join("bmcs").join(host)
+    }
+
+    /// Guests boot from a copy: libvirt takes ownership of their files, and a host that dies does not give it back.
+    fn share_guest(&self) -> Result<()> {
+        for name in [KERNEL, INITRAMFS] {
+            let built = self.guest.join(name);
+            std::fs::copy(&built, self.folder().join("shared").join(name))
+                .with_context(|| format!("could not copy {}", built.display()))?;
+        }
+        Ok(())
     }
 
     async fn call(&self, program: &str, args: &[String]) -> Result<pvc_process::Output> {
@@ -144,6 +162,7 @@ impl Player<'_> {
         let voters = topology.coordinators.to_string();
         let up = ["up", "--hosts", &hosts, "--voters", &voters].map(str::to_owned);
         self.place.local(&up).await?;
+        self.place.share_guest()?;
         self.observer.wait_for_nodes().await?;
         if let Some(seconds) = topology.fence_delay_seconds {
             actuate::set_fence_delay(self.place, seconds).await?;
@@ -308,7 +327,7 @@ impl Player<'_> {
 
     async fn start_guests(&mut self, line: usize, guests: &[Guest]) -> Result<()> {
         for guest in guests {
-            for words in actuate::guest_words(self.place, guest).map_err(anyhow::Error::msg)? {
+            for words in actuate::guest_words(guest).map_err(anyhow::Error::msg)? {
                 let output = self.place.pvc(&words).await?;
                 if output.code != 0 {
                     bail!(self.wrong(line, &output.stderr_text()));
