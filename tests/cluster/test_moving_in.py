@@ -158,7 +158,10 @@ def test_single_images(site: OldSite) -> None:
     refused("storage volume import other vms.other.rbdimg", "rbd import --export-format 2")
     site.rbd("import --no-progress --export-format 2 vms.other.rbdimg vms/imported")
     volume("adopt vms/imported")
-    clear(site)
+    volume("remove imported")
+    # Not `clear`: without an object map, Ceph needs many minutes to remove a terabyte.
+    assert site.images() == {"Data_1": ["A_1", "a-1"], "other": []}
+    assert "watcher=" not in site.rbd("status vms/Data_1")
 
 
 def test_a_rollback_to_a_snapshot_from_before_the_object_map(site: OldSite) -> None:
