@@ -435,10 +435,15 @@ def test_an_expired_watchdog_restarts_its_vm(start_cluster):
     def monitor(vm, line):
         return hosts.local(f"exec hv1 virsh qemu-monitor-command {vm} --hmp {line}")
 
+    def screen(vm):
+        """VGA's text memory has a colour and a character in each word."""
+        return bytes.fromhex("".join(re.findall(r"0x\w\w(\w\w)\b", monitor(vm, "xp /2000xh 0xb8000"))))
+
     for vm in ("pc", "q35"):
         start(vm, "hv1", f"--watchdog --machine {vm}")
-        device = r"Bus +(\d+), device +(\d+).*\s+.*8086:25ab[^B]*BAR0: 32 bit memory at 0x(?!f{16})"
-        bus, slot = wait_for("the firmware", lambda vm=vm, device=device: re.findall(device, monitor(vm, "info pci")))[0]
+        # Until then, the firmware selects PCI registers by the same port.
+        wait_for("the firmware's end", lambda vm=vm: b"No bootable device" in screen(vm))
+        ((bus, slot),) = re.findall(r"Bus +(\d+), device +(\d+).*\s+.*8086:25ab", monitor(vm, "info pci"))
         # As a driver would, in its PCI registers: the fast clock, then the bit that arms it.
         for register, width, value in [(0x60, "h", 0x07), (0x68, "b", 0x02)]:
             monitor(vm, f"o /w 0xcf8 {1 << 31 | int(bus) << 16 | int(slot) << 11 | register}")
