@@ -248,7 +248,11 @@ fn is_ceph_moving(world: &World) -> bool {
 /// Begins the next turn. Returns the task's message.
 fn choose(draft: &mut Draft<'_>, change: &mut NetworkChange, sight: &Sight) -> String {
     let (world, now) = (draft.world.clone(), draft.context.now);
-    let Some(&node) = in_order(&world, sight, change.waiting.iter()).first() else { return String::new() };
+    let nodes = in_order(&world, sight, change.waiting.iter());
+    // Such a coordinator counts as away until its own turn, so the others would wait in vain.
+    let misplaced =
+        nodes.iter().find(|node| matches!(change.work, ChangeWork::Addresses(_)) && node.listens_elsewhere());
+    let Some(&node) = misplaced.or(nodes.first()) else { return String::new() };
     let name = &node.meta.name;
     let of_trial = turn::trial_obstacle(&world, sight, node)
         .filter(|_| matches!(change.work, ChangeWork::Layout { .. }));

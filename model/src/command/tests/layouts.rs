@@ -382,6 +382,21 @@ fn nodes_move_to_addresses_that_their_hosts_have_and_ceph_follows_each() {
 }
 
 #[test]
+fn a_coordinator_that_listens_elsewhere_changes_its_address_first() {
+    let mut site = Site::new();
+    let facts = site.c.world.nodes[&name("hv3")].status.facts.clone();
+    site.c.tells_facts("hv3", NodeFacts { listen_address: Some(ip("10.5.0.3")), ..facts });
+    let subnet = "10.5.0.0/24".parse().ok();
+    site.c.ok(NetworkChange(ChangeAddresses { addresses: BTreeMap::new(), subnet }));
+
+    // The leader does not reach it, so no other voter may have its turn.
+    let voters = NODES.map(|node| (name(node), node != "hv3")).into();
+    let sight = Sight { leader: Some(name("hv1")), voters, ..Sight::default() };
+    site.c.ok(NetworkChange(Advance { sight: Box::new(sight), host: None }));
+    assert_eq!(site.task().message, "hv3 is next");
+}
+
+#[test]
 fn a_cancelled_change_of_addresses_is_no_success_while_ceph_uses_an_old_one() {
     let mut site = Site::new();
     let mut cluster = crate::Cluster::clone(site.c.world.cluster.as_ref().unwrap());
