@@ -75,7 +75,7 @@ impl Audit {
             let at_ms = batch.now_ms;
             for transaction in batch.transactions()?.iter().rev().filter(|t| t.preconditions.is_empty()) {
                 if audit.kept.len() == AUDIT_MEMORY_COUNT {
-                    audit.skip_to(entry.log_id.index());
+                    audit.forget_up_to(entry.log_id.index());
                     return Ok(audit);
                 }
                 if let Some(audited) = Audited::of(entry.log_id.index(), at_ms, transaction) {
@@ -88,9 +88,16 @@ impl Audit {
 
     pub fn add(&mut self, audited: impl IntoIterator<Item = Audited>) {
         self.kept.extend(audited);
-        let surplus = self.kept.len().saturating_sub(AUDIT_MEMORY_COUNT);
-        let dropped = self.kept.drain(..surplus).next_back();
-        self.skip_to(dropped.map_or(0, |last| last.revision));
+        if let Some(newest_surplus) = self.kept.iter().nth_back(AUDIT_MEMORY_COUNT) {
+            self.forget_up_to(newest_surplus.revision);
+        }
+    }
+
+    /// Keeps no part of a revision: readers identify a transaction by its position in it.
+    fn forget_up_to(&mut self, revision: Revision) {
+        let count = self.kept.partition_point(|audited| audited.revision <= revision);
+        self.kept.drain(..count);
+        self.skip_to(revision);
     }
 
     /// At least `most` transactions before the revision `before` (0: the newest), newest first. Transactions
@@ -145,5 +152,14 @@ mod tests {
         assert_eq!(audit.kept.len(), AUDIT_MEMORY_COUNT);
         assert_eq!(audit.before(0, usize::MAX).last().map(|a| a.revision), Some(6));
         assert_eq!(audit.after(0).0, 5);
+    }
+
+    #[test]
+    fn a_revision_is_forgotten_as_a_whole() {
+        let mut audit = Audit::default();
+        audit.add([1, 1, 1].map(audited));
+        audit.add((2..AUDIT_MEMORY_COUNT as u64).map(audited));
+        let (floor, kept) = audit.after(0);
+        assert_eq!((floor, kept[0].revision), (1, 2));
     }
 }
