@@ -249,7 +249,7 @@ fn is_ceph_moving(world: &World) -> bool {
 fn choose(draft: &mut Draft<'_>, change: &mut NetworkChange, sight: &Sight) -> String {
     let (world, now) = (draft.world.clone(), draft.context.now);
     let nodes = in_order(&world, sight, change.waiting.iter());
-    // Such a coordinator counts as away until its own turn, so the others would wait in vain.
+    // A coordinator that listens elsewhere counts as away until its own turn, so the others would wait in vain.
     let misplaced =
         nodes.iter().find(|node| matches!(change.work, ChangeWork::Addresses(_)) && node.listens_elsewhere());
     let Some(&node) = misplaced.or(nodes.first()) else { return String::new() };
