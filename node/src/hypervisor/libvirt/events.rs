@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::ffi::{c_char, c_int, c_void};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -33,24 +33,30 @@ const STOPPED_RECREATED: u32 = 7;
 pub(super) fn run_event_loop() -> Result<(), Error> {
     static LOOP: OnceLock<Result<(), Error>> = OnceLock::new();
     let start = || {
-        // Errors are also returned, so libvirt need not print them on stderr.
-        virt::error::clear_error_callback();
-        virt::event::event_register_default_impl()?;
-        let turn = || {
-            loop {
-                if let Err(error) = virt::event::event_run_default_impl() {
-                    tracing::warn!(%error, "libvirt's event loop");
-                    std::thread::sleep(Duration::from_millis(200));
-                }
-            }
-        };
-        let spawned = super::threads::named("libvirt-events").spawn(turn);
-        if let Err(error) = spawned {
+        let (report, registered) = mpsc::channel();
+        if let Err(error) = super::threads::named("libvirt-events").spawn(move || event_loop(&report)) {
             tracing::error!(%error, "libvirt's events are not received: could not start a thread");
         }
-        Ok(())
+        registered.recv().unwrap_or(Ok(()))
     };
     LOOP.get_or_init(start).clone()
+}
+
+/// The first call of libvirt is made here, on a thread that never ends. That call also initialises OpenSSL, which frees
+/// the thread's state twice if the thread ends while the process exits.
+fn event_loop(report: &mpsc::Sender<Result<(), Error>>) {
+    // Errors are also returned, so libvirt need not print them on stderr.
+    virt::error::clear_error_callback();
+    let registered = virt::event::event_register_default_impl();
+    if report.send(registered.clone()).is_err() || registered.is_err() {
+        return;
+    }
+    loop {
+        if let Err(error) = virt::event::event_run_default_impl() {
+            tracing::warn!(%error, "libvirt's event loop");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
 }
 
 /// Events that were recorded and not read yet. All connections share them.
