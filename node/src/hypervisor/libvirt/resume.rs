@@ -32,22 +32,21 @@ pub(super) fn guest(domain: &Domain) -> Result<(), CallError> {
         return Ok(());
     }
     let resumed = pause_copies(domain).and_then(|()| Ok(domain.resume()?));
-    resumed.and(resume_copies(domain))
+    resumed.and(tell_copies(domain, "job-resume"))
 }
 
-fn resume_copies(domain: &Domain) -> Result<(), CallError> {
+fn tell_copies(domain: &Domain, command: &str) -> Result<(), CallError> {
     for job in backup_jobs(domain)? {
-        // QEMU refuses this for a job that has ended, or was not paused.
-        drop(qmp::call(domain, "job-resume", json!({"id": job.id})));
+        // QEMU's refusal is harmless: the job has ended, or already is in that state.
+        if let Err(failure @ CallError::Libvirt(_)) = qmp::call(domain, command, json!({"id": job.id})) {
+            return Err(failure);
+        }
     }
     Ok(())
 }
 
 fn pause_copies(domain: &Domain) -> Result<(), CallError> {
-    for job in backup_jobs(domain)? {
-        // QEMU refuses this for a job that has ended.
-        drop(qmp::call(domain, "job-pause", json!({"id": job.id})));
-    }
+    tell_copies(domain, "job-pause")?;
     let deadline = Instant::now() + PAUSE_TIMEOUT;
     while backup_jobs(domain)?.iter().any(|job| job.status == "running") && Instant::now() < deadline {
         std::thread::sleep(POLL_INTERVAL);
