@@ -82,6 +82,17 @@ async fn pvc_clears_only_its_own_noout() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_osd_that_has_never_started_cannot_be_located() {
+    let fake = FakeCeph::default();
+    let osd = json!({"id": 0, "name": "osd.0", "type": "osd", "status": "down", "reweight": 1.0});
+    fake.set_answer("osd tree", json!({"nodes": [], "stray": [osd]}));
+    let api = with_own_ceph(&fake).await;
+    let storage = Storage(api.leading().await);
+    let answer = storage.locate_osd(admin(v1::LocateOsdRequest { id: 0, on: true })).await;
+    assert_eq!(refused(answer).1, "osd-started");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rotation_that_is_committed_is_not_checked_again() {
     let fake = FakeCeph::default();
     fake.set_answer("status", json!({"health": {"status": "HEALTH_OK"}, "quorum_names": ["hv1"]}));

@@ -92,6 +92,11 @@ pub(super) async fn update(storage: &Storage, asked: v1::UpdateOsdRequest) -> Re
 pub(super) async fn locate(storage: &Storage, asked: v1::LocateOsdRequest) -> Result<v1::Osd, Status> {
     let world = storage.0.core.world();
     let osd = find(&storage.own_ceph(&world)?, asked.id).await?;
+    if osd.host.is_empty() {
+        let detail = "it has never started, so Ceph does not know its host";
+        let refused = Rejection::precondition("osd-started", format!("osd/{}", osd.id), detail);
+        return Err(refuse(refused.help("wait until `pvc storage osd list` shows its node")));
+    }
     let node = name("node", "node", &osd.host)?;
     in_time(&node, host(&storage.0, &world, &node).await?.locate_osd(asked)).await?;
     Ok(view(&osd))
