@@ -89,7 +89,7 @@ refused "partitions" storage osd add hv1 /dev/vdd
 
 step "an encrypted OSD with its database on another disk"
 pvc storage osd add hv2 /dev/vdd --db /dev/vde --encrypt --overwrite
-soon "pvc storage osd list | grep ' up '"
+soon "pvc storage osd list | grep 'hv2  *up '"
 cryptsetup isLuks /dev/vdd
 cryptsetup isLuks /dev/pvc-db-*/osd-*
 refused ledmon storage osd locate 0

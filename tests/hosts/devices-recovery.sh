@@ -45,7 +45,7 @@ for pool in $(ceph osd pool ls); do
 done
 head -c 2M /dev/urandom >/tmp/data
 rados "${login[@]}" -p data put object /tmp/data
-soon "pvc storage osd list | grep -c ' up ' | grep -x 2"
+soon "pvc storage osd list | grep -c 'hv[0-9]  *up ' | grep -x 2"
 pvc cluster backup /tmp/cluster.pvc
 cp -aT $host/etc-pvc/ca /tmp/ca
 
