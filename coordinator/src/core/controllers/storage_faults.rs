@@ -68,6 +68,7 @@ fn lacking_markers(world: &World) -> Vec<(Name, Name)> {
 /// All current problems. `unmarked`: nodes that have certainly not mounted a pool.
 fn troubles(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> Vec<Finding> {
     let pools = Pools::of(world);
+    let existing = world.pool_names();
     let mut found = Vec::new();
     for (name, node) in &world.nodes {
         let health = &node.status.facts.storage;
@@ -78,7 +79,9 @@ fn troubles(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> Vec<Finding> {
             let why = why.or_else(|| unmarked.then(|| UNMARKED.to_owned()))?;
             Some((format!("pool/{pool}"), format!("storage pool {pool} can't be used: {why}")))
         };
-        let (lacking, reasons): (Vec<String>, Vec<String>) = health.pools.keys().filter_map(lack).unzip();
+        // A report may be from before the removal of a pool.
+        let reported = health.pools.keys().filter(|pool| existing.contains(pool));
+        let (lacking, reasons): (Vec<String>, Vec<String>) = reported.filter_map(lack).unzip();
         if !lacking.is_empty() {
             let help = format!(
                 "check its mount and the storage network on {name}, and `pvc storage status`; VMs that need it go to other nodes, or start when it is back"
@@ -247,9 +250,23 @@ mod tests {
     }
 
     fn say(world: &mut World, storage: StorageHealth) {
-        let facts = Some(NodeFacts { cpus: 4, memory_mib: 4096, storage, ..NodeFacts::default() });
+        let pool_directories = [("shared".parse().expect("a name"), "/srv/shared".to_owned())].into();
+        let facts =
+            Some(NodeFacts { cpus: 4, memory_mib: 4096, storage, pool_directories, ..NodeFacts::default() });
         let node = "hv1".parse().expect("a name");
         run(world, &Command::Report { node, session: 1, vms: vec![], volumes: vec![], facts });
+    }
+
+    #[test]
+    fn a_removed_pool_is_no_fault() {
+        let mut world = World::default();
+        let name = |text: &str| text.parse::<Name>().expect("a name");
+        let address = "192.0.2.1:7741".to_owned();
+        run(&mut world, &Command::FoundNode { name: name("hv1"), address, member_id: 1 });
+        let state = PoolState { identity: String::new(), problem: "it is not mounted".to_owned() };
+        say(&mut world, StorageHealth { pools: [(name("removed"), state)].into(), ..Default::default() });
+        assert!(world.nodes[&name("hv1")].status.facts.storage.pools.contains_key(&name("removed")));
+        assert!(commands(&world, &BTreeSet::new()).is_empty());
     }
 
     #[test]
