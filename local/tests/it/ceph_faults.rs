@@ -8,6 +8,8 @@ use tokio::time::{Instant, sleep};
 use crate::bench::{Bench, eventually, nothing_is_left};
 use crate::writer::{HOSTS, SOON, Writer};
 
+const CRASH: &str = "- OSD 0 on hv1 has crashed in the last 30 minutes";
+
 #[tokio::test]
 #[ignore = "it needs the whole machine for about half an hour"]
 async fn guests_lose_no_write_whatever_fails() {
@@ -21,11 +23,11 @@ async fn guests_lose_no_write_whatever_fails() {
     let healed = async |what: &str| {
         eventually("a healthy Ceph", SOON, async || {
             let status = bench.try_pvc(&["storage", "status"]).await.ok()?;
-            // Ceph remembers slow heartbeats for a quarter of an hour.
+            // Ceph remembers slow heartbeats for a quarter of an hour, and PVC the OSD that this test kills.
             status
                 .lines()
                 .filter(|line| line.starts_with("- "))
-                .all(|line| line.contains("OSD_SLOW_PING"))
+                .all(|line| line.contains("OSD_SLOW_PING") || line == CRASH)
                 .then_some(())
         })
         .await;
@@ -38,6 +40,7 @@ async fn guests_lose_no_write_whatever_fails() {
         all_go_on(&writers).await;
         healed(program).await;
     }
+    bench.shows("storage status", CRASH).await;
     for writer in [0, count - 1, 1] {
         a_host_dies_with_its_bmc(bench, &writers[writer], &writers).await;
         healed("a dead host").await;
