@@ -91,13 +91,24 @@ within 30s: fault pool.hv2 stands
 wait 150s
 finally: well
 
-# A VM that is stopped on a hung mount is not off until its last writes have arrived
+# A VM that is stopped on a mount that is known to hang stays on until the mount answers
 cluster 1 coordinator 1 hypervisor with bmcs, fence delay 30
 guests a on hv2
 storage of hv2 hangs
 within 45s: a shows "blocked"
 admin: stop a
+for 30s: a runs on hv2; a shows "blocked"
+storage of hv2 answers
+within 20s: a shows "stopped"; a runs nowhere
+finally: well
+
+# A VM that is stopped on a hung mount is not off until its last writes have arrived
+cluster 1 coordinator 1 hypervisor with bmcs, fence delay 30
+guests a on hv2
+storage of hv2 hangs
+admin: stop a
 within 5s: a runs nowhere
+within 45s: a shows "blocked"
 restart hv2
 for 30s: a shows "blocked"
 storage of hv2 answers
